@@ -403,6 +403,10 @@ tests:
         values: 0+1x40
       - series: millrace_tiering_checkpoints_total{instance="a"}
         values: 7x40
+      - series: millrace_tiering_missing_objects{instance="a"}
+        values: 3x40
+      - series: millrace_tiering_segment_list_percent{instance="a"}
+        values: 80x40
       - series: millrace_tiering_metadata_loaded{instance="b"}
         values: 0x40
       - series: millrace_tiering_store_writable{instance="c"}
@@ -422,6 +426,10 @@ tests:
           - labels: ALERTS{alertname="MillraceUploadsBehind", alertstate="firing", severity="warning", instance="a", topic="t"}
             value: 1
           - labels: ALERTS{alertname="MillraceRemoteRecordsUnreadable", alertstate="firing", severity="critical", instance="a"}
+            value: 1
+          - labels: ALERTS{alertname="MillraceObjectsMissing", alertstate="firing", severity="critical", instance="a"}
+            value: 1
+          - labels: ALERTS{alertname="MillraceSegmentListLarge", alertstate="firing", severity="warning", instance="a"}
             value: 1
           - labels: ALERTS{alertname="MillraceCheckpointsFailing", alertstate="firing", severity="warning", instance="a"}
             value: 1

@@ -48,6 +48,10 @@ const OF_BROKER: &[Metric<TieringStats>] = &[
         "Partitions whose last upload failed.", |s| s.failing_partitions() as u64),
     (Gauge, "millrace_tiering_known_segments",
         "Remote segments in the memory of the broker.", |s| s.catalog_segments),
+    (Gauge, "millrace_tiering_segment_list_percent",
+        "Part of its memory that the list of remote segments takes.", |s| s.catalog_memory_percent),
+    (Gauge, "millrace_tiering_missing_objects",
+        "Objects that the bucket lacked at the last audit.", |s| s.missing_objects.count),
     (Gauge, "millrace_tiering_cache_bytes",
         "Memory of downloaded records and indexes.", |s| s.cache_bytes),
 ];

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use millrace_engine::metadata::controller::offsets_topic::PARTITIONS_IN_USE_PREFIX;
 use millrace_engine::topic_config::{self, TopicConfig, TopicConfigDef};
 
 use super::definitions::{self, Definition};
@@ -142,10 +143,11 @@ fn base_name(name: &str) -> &str {
     listener_setting(name).filter(is_own).unwrap_or(name)
 }
 
-/// Whether the value of a broker's setting must not be shown. That of an unknown setting could be a secret.
+/// Whether the value of a broker's setting must be neither shown nor uploaded. That of an unknown setting could be a secret.
 #[must_use]
 pub fn is_sensitive(name: &str) -> bool {
-    dynamic::find(base_name(name)).is_none_or(Definition::is_sensitive)
+    !name.starts_with(PARTITIONS_IN_USE_PREFIX)
+        && dynamic::find(base_name(name)).is_none_or(Definition::is_sensitive)
 }
 
 /// Names that set the same value as `name`, in order of precedence, including itself.

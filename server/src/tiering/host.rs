@@ -110,6 +110,10 @@ impl<E: Env> Host for BrokerHost<E> {
         TieringSettings { memory_bytes: self.initial_settings.memory_bytes, ..current }
     }
 
+    fn sensitive_settings(&self) -> fn(&str) -> bool {
+        crate::config::describe::is_sensitive
+    }
+
     fn image(&self) -> Arc<MetadataImage> {
         self.broker.image()
     }

@@ -68,6 +68,8 @@ pub trait Host {
     fn cluster_id(&self) -> &str;
     /// The current settings.
     fn settings(&self) -> TieringSettings;
+    /// Tells the settings of brokers whose values clients cannot describe. They stay out of the bucket too.
+    fn sensitive_settings(&self) -> fn(&str) -> bool;
     /// The latest metadata of this shard.
     fn image(&self) -> Arc<MetadataImage>;
     /// Waits until [`Host::image`] has everything that the controller had committed before this call.

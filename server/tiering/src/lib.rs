@@ -75,6 +75,7 @@ impl Tiering {
         TieringStats {
             cache_bytes: self.reads.cache_bytes(),
             catalog_segments: self.catalog.segment_count(),
+            catalog_memory_percent: self.catalog.memory_percent(),
             is_catalog_loaded: self.catalog.is_loaded(),
             ..self.stats.borrow().clone()
         }

@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 
 use millrace_engine::types::{Offset, TopicPartition};
 
+/// `health` warns when the list of remote segments takes this part of its memory.
+const CATALOG_WARNING_PERCENT: u64 = 75;
+
 /// Counters since the start of the process, and the current state.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TieringStats {
@@ -25,6 +28,10 @@ pub struct TieringStats {
     pub cache_bytes: u64,
     /// The remote segments that this broker knows.
     pub catalog_segments: u64,
+    /// The part of its share of the memory that their list takes.
+    pub catalog_memory_percent: u64,
+    /// Objects that a restore needs, and that the bucket lacked at the last audit.
+    pub missing_objects: MissingObjects,
     /// Whether this broker has read `__remote_log_metadata`.
     pub is_catalog_loaded: bool,
     /// Why this broker cannot write to the store, such as an outage or another owner. It has no secrets.
@@ -48,13 +55,40 @@ impl TieringStats {
                 _ if !self.is_catalog_loaded => {
                     Some("__remote_log_metadata has not been read yet".into())
                 }
-                (0, 0) => None,
+                (0, 0) => self.missing_objects.problem().or_else(|| self.memory_problem()),
                 (0, reads) => Some(format!(
                     "objects were missing or corrupt (reads since the start: {reads})"
                 )),
                 (partitions, _) => Some(format!("uploads fail (partitions: {partitions})")),
             }
         })
+    }
+
+    fn memory_problem(&self) -> Option<String> {
+        let (segments, percent) = (self.catalog_segments, self.catalog_memory_percent);
+        (percent >= CATALOG_WARNING_PERCENT).then(|| format!(
+            "the list of {segments} remote segments takes {percent}% of its memory, and uploads stop at 400% \
+             (raise millrace.memory.bytes or millrace.tiering.roll.ms)"
+        ))
+    }
+}
+
+/// Objects that have disappeared from the bucket, and that the broker cannot write again.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct MissingObjects {
+    /// Their number.
+    pub count: u64,
+    /// One of them, as messages name it.
+    pub example: String,
+}
+
+impl MissingObjects {
+    pub(crate) fn problem(&self) -> Option<String> {
+        let Self { count, example } = self;
+        (*count > 0).then(|| format!(
+            "objects have disappeared from the bucket ({count}, such as {example}): exempt the prefix from lifecycle rules, \
+             and put them back from earlier versions"
+        ))
     }
 }
 

@@ -94,7 +94,9 @@ impl TestHost {
     pub fn apply(&self, record: impl Into<MetadataRecord>) {
         let mut builder = ImageBuilder::new(&self.image());
         builder.apply(record.into()).unwrap();
-        self.image.replace(Arc::new(builder.image().clone()));
+        let mut image = builder.image().clone();
+        image.provenance.offset += 1;
+        self.image.replace(Arc::new(image));
     }
 
     pub fn create_topic(&self, name: &str, topic_id: TopicId, partitions: i32) {
@@ -151,6 +153,10 @@ impl Host for TestHost {
 
     fn settings(&self) -> TieringSettings {
         self.settings.get()
+    }
+
+    fn sensitive_settings(&self) -> fn(&str) -> bool {
+        |name| name != "log.retention.ms"
     }
 
     fn image(&self) -> Arc<MetadataImage> {

@@ -74,7 +74,7 @@ impl Chain {
         while chain.offsets.end < history.end {
             let offset = chain.offsets.end;
             if let Some((segment, end)) = all.find(offset, history) {
-                chain.segments.push(((**segment).clone(), end));
+                chain.segments.push((segment, end));
                 chain.offsets.end = end;
                 continue;
             }
@@ -100,7 +100,7 @@ impl Chain {
         let obsolete = all.iter().filter(|it| {
             !used.contains(&it.id) && (it.end <= start || it.end > chain.offsets.start)
         });
-        chain.obsolete = obsolete.map(|it| (**it).clone()).collect();
+        chain.obsolete = obsolete.collect();
         chain
     }
 }

@@ -394,7 +394,7 @@ pub const SERVER: &[Layer] = &[
     ),
     layer(
         "tiering",
-        &["api", "cluster", "protocol", "tiering_calls"],
+        &["api", "cluster", "config", "protocol", "tiering_calls"],
         &["io", "metadata", "rpc", "shard", "typed_call", "types"],
     ),
     // Generates documents from tables in the code.

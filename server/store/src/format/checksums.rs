@@ -7,7 +7,7 @@ use super::{Indexes, Manifest};
 use crate::StoreError;
 
 /// The largest object of checksums: a version, and a checksum for the manifest and for each index.
-pub(crate) const CHECKSUMS_BYTES: u64 = 1 + 6 * 4;
+pub const CHECKSUMS_BYTES: u64 = 1 + 6 * 4;
 
 const VERSION: u8 = 1;
 
@@ -55,6 +55,30 @@ impl StoredManifest {
             out.into()
         });
         Ok(Self { manifest, checksums })
+    }
+
+    /// Splits an `.indexes` object at the positions where its checksums match, which replaces the layout in a lost manifest.
+    pub fn split_indexes(checksums: &[u8], mut object: Bytes) -> Option<Indexes<Bytes>> {
+        let ([_manifest, sums @ ..], []) = checksums.strip_prefix(&[VERSION])?.as_chunks() else {
+            return None;
+        };
+        let mut files = Vec::new();
+        for wanted in sums.iter().map(|it| u32::from_be_bytes(*it)) {
+            let (mut length, mut crc) = (0, 0);
+            while crc != wanted {
+                crc = crc32c::crc32c_append(crc, object.get(length..=length)?);
+                length += 1;
+            }
+            files.push(object.split_to(length));
+        }
+        let mut files = files.into_iter();
+        object.is_empty().then_some(Indexes {
+            offset: files.next()?,
+            timestamp: files.next()?,
+            producer_snapshot: files.next()?,
+            leader_epoch: files.next()?,
+            transaction: files.next(),
+        })
     }
 
     /// Verifies and parses the manifest, and returns it with the checksums of its indexes.

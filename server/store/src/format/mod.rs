@@ -8,8 +8,7 @@ mod manifest;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use checksums::CHECKSUMS_BYTES;
-pub use checksums::{Checksum, StoredManifest};
+pub use checksums::{CHECKSUMS_BYTES, Checksum, StoredManifest};
 pub use chunks::{CHUNK_BYTES_MAX, ChunkIndex, Span, compress_chunk};
 pub use keys::{CustomFields, ObjectKeys, SegmentName};
 pub use manifest::{Indexes, MANIFEST_BYTES_MAX, Manifest, SegmentSummary};

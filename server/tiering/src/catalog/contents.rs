@@ -10,8 +10,6 @@ use super::{RemoteSegment, SegmentState, Segments};
 
 /// How many ids of deleted segments are kept.
 const DELETED_IDS_MAX: usize = 256;
-/// The reference counts of a segment, and its entries in the list and in the index.
-const SEGMENT_OVERHEAD_BYTES: usize = 72;
 /// An empty list of segments, and its entry.
 const PARTITION_OVERHEAD_BYTES: usize = 384;
 
@@ -30,22 +28,22 @@ pub struct Stored {
 #[derive(Debug, Default)]
 pub struct Contents {
     pub stored: Stored,
-    /// The first offset of each segment, because updates have only the id.
-    starts: BTreeMap<Uuid, Offset>,
+    segment_count: usize,
     memory_bytes: usize,
 }
 
 impl Contents {
     pub fn new(stored: Stored) -> Self {
-        let segments = || stored.partitions.values().flat_map(|it| it.iter());
-        let lists = stored.partitions.values().map(|it| list_bytes(it.topic()));
-        let memory_bytes = segments().map(|it| segment_bytes(it)).chain(lists).sum();
-        let starts = segments().map(|it| (it.id, it.start)).collect();
-        Self { stored, starts, memory_bytes }
+        let lists = || stored.partitions.values();
+        Self {
+            segment_count: lists().map(|it| it.count()).sum(),
+            memory_bytes: lists().map(|it| list_bytes(it)).sum(),
+            stored,
+        }
     }
 
-    pub fn segment_count(&self) -> usize {
-        self.starts.len()
+    pub const fn segment_count(&self) -> usize {
+        self.segment_count
     }
 
     pub const fn memory_bytes(&self) -> usize {
@@ -56,16 +54,15 @@ impl Contents {
         self.stored.partitions.get(&partition).cloned().unwrap_or_default()
     }
 
-    pub fn get(&self, partition: TopicPartition, id: Uuid) -> Option<&Arc<RemoteSegment>> {
-        self.stored.partitions.get(&partition)?.get(*self.starts.get(&id)?, id)
+    pub fn get(&self, partition: TopicPartition, id: Uuid) -> Option<RemoteSegment> {
+        self.stored.partitions.get(&partition)?.by_id(id)
     }
 
     /// Drops the partitions without segments that `exists` does not know.
     pub fn prune(&mut self, exists: impl Fn(TopicPartition) -> bool) {
-        let is_gone =
-            |id: &TopicPartition, it: &mut Arc<Segments>| it.iter().len() == 0 && !exists(*id);
+        let is_gone = |id: &TopicPartition, it: &mut Arc<Segments>| it.count() == 0 && !exists(*id);
         for (_, segments) in self.stored.partitions.extract_if(.., is_gone) {
-            self.memory_bytes -= list_bytes(segments.topic());
+            self.memory_bytes -= list_bytes(&segments);
         }
     }
 
@@ -73,51 +70,52 @@ impl Contents {
     pub fn apply(&mut self, change: Change) {
         match change {
             Change::Add(key, segment) => self.add(&key, segment),
-            Change::Update(record, state) => self.update(&record, state).unwrap_or_default(),
+            Change::Update(record, state) => self.update(&record, state),
         }
     }
 
     fn add(&mut self, key: &PartitionKey, segment: RemoteSegment) {
-        if self.starts.contains_key(&segment.id) || self.stored.deleted_ids.contains(&segment.id) {
+        if self.stored.deleted_ids.contains(&segment.id) {
             return;
         }
-        let segments = self.stored.partitions.entry(key.id()).or_insert_with(|| {
-            self.memory_bytes += list_bytes(&key.topic);
-            Arc::new(Segments::new(&key.topic, []))
+        let known = self.stored.partitions.entry(key.id()).or_insert_with(|| {
+            let empty = Segments::new(&key.topic, []);
+            self.memory_bytes += list_bytes(&empty);
+            Arc::new(empty)
         });
-        self.memory_bytes += segment_bytes(&segment);
-        self.starts.insert(segment.id, segment.start);
-        Arc::make_mut(segments).insert(segment);
+        if known.get(segment.start, segment.id).is_none() {
+            self.change(key.id(), |segments| segments.put(segment));
+        }
     }
 
-    fn update(&mut self, record: &UpdateRecord, state: SegmentState) -> Option<()> {
-        let (id, start) = (record.key.id, *self.starts.get(&record.key.id)?);
-        let segments = Arc::make_mut(self.stored.partitions.get_mut(&record.key.partition.id())?);
-        let segment = segments.get_mut(start, id).filter(|it| it.state < state)?;
-        let deleted_end = segment.is_finished().then_some(segment.end);
-        self.memory_bytes -= segment_bytes(segment);
+    fn update(&mut self, record: &UpdateRecord, state: SegmentState) {
+        let (partition, id) = (record.key.partition.id(), record.key.id);
+        let Some(old) = self.get(partition, id).filter(|it| it.state < state) else { return };
         if state == SegmentState::DeleteFinished {
-            segments.remove(start, id);
-            self.starts.remove(&id);
             self.stored.deleted_ids.truncate(DELETED_IDS_MAX - 1);
             self.stored.deleted_ids.push_front(id);
-        } else {
-            (segment.state, segment.changed_ms) = (state, record.event_timestamp);
-            if let Some(data) = record.plugin_data.as_deref() {
-                segment.plugin_data = Some(data.into());
-            }
-            self.memory_bytes += segment_bytes(segment);
         }
-        segments.deleted_end = segments.deleted_end.max(deleted_end);
-        Some(())
+        self.change(partition, |segments| {
+            segments.deleted_end = segments.deleted_end.max(old.is_finished().then_some(old.end));
+            if state == SegmentState::DeleteFinished {
+                return segments.remove(old.start, id);
+            }
+            let plugin_data = record.plugin_data.as_deref().map(Box::from).or(old.plugin_data);
+            let changed_ms = record.event_timestamp;
+            segments.put(RemoteSegment { state, changed_ms, plugin_data, ..old });
+        });
+    }
+
+    fn change(&mut self, partition: TopicPartition, edit: impl FnOnce(&mut Segments)) {
+        let Some(segments) = self.stored.partitions.get_mut(&partition) else { return };
+        self.segment_count -= segments.count();
+        self.memory_bytes -= list_bytes(segments);
+        edit(Arc::make_mut(segments));
+        self.segment_count += segments.count();
+        self.memory_bytes += list_bytes(segments);
     }
 }
 
-fn segment_bytes(segment: &RemoteSegment) -> usize {
-    let plugin_data = segment.plugin_data.as_deref().map_or(0, <[u8]>::len);
-    SEGMENT_OVERHEAD_BYTES + size_of_val(segment) + size_of_val(&*segment.epochs) + plugin_data
-}
-
-const fn list_bytes(topic: &str) -> usize {
-    PARTITION_OVERHEAD_BYTES + topic.len()
+fn list_bytes(segments: &Segments) -> usize {
+    PARTITION_OVERHEAD_BYTES + segments.memory_bytes()
 }

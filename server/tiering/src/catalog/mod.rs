@@ -9,6 +9,9 @@ pub mod batches;
 mod consumer;
 #[doc(hidden)]
 pub mod contents;
+mod packed;
+#[cfg(test)]
+mod packed_tests;
 mod record;
 mod recovery;
 mod segment;
@@ -33,7 +36,7 @@ use crate::{Host, TieringError};
 use consumer::Consumer;
 pub use record::{Change, deleted_values, finished_values, metadata_partition};
 pub(crate) use recovery::recover;
-pub use segment::{History, RemoteSegment, SegmentState};
+pub use segment::{History, REWRITER, RemoteSegment, SegmentState};
 pub use segments::Segments;
 
 /// Beyond its share of the memory, the catalog first only warns, because local disks would fill up without it. It stops reading at this
@@ -111,6 +114,12 @@ impl Catalog {
 
     pub fn segment_count(&self) -> u64 {
         self.total(contents::Contents::segment_count) as u64
+    }
+
+    /// The part of its share of the memory that the catalog takes.
+    pub fn memory_percent(&self) -> u64 {
+        let bytes = self.total(contents::Contents::memory_bytes) as u64;
+        bytes.saturating_mul(100) / self.host.settings().catalog_bytes().max(1)
     }
 
     /// Whether everything that callers have asked for is loaded.

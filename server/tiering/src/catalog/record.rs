@@ -135,7 +135,7 @@ impl Change {
     }
 }
 
-fn state_of(number: i8) -> Option<SegmentState> {
+pub(super) fn state_of(number: i8) -> Option<SegmentState> {
     use SegmentState::{CopyFinished, CopyStarted, DeleteFinished, DeleteStarted};
     [CopyStarted, CopyFinished, DeleteStarted, DeleteFinished]
         .into_iter()
@@ -178,10 +178,7 @@ impl SegmentRecord {
             self.epochs.iter().map(|it| EpochStart { epoch: it.epoch, start_offset: it.offset });
         let mut epochs: Box<[EpochStart]> = epochs.collect();
         epochs.sort_unstable_by_key(|it| (it.start_offset, it.epoch));
-        if epochs.is_empty() || !(0..=self.last_offset).contains(&self.start_offset) {
-            return None;
-        }
-        Some(RemoteSegment {
+        let segment = RemoteSegment {
             id: self.key.id,
             start: self.start_offset,
             end: self.last_offset.checked_add(1)?,
@@ -193,7 +190,8 @@ impl SegmentRecord {
             is_transaction_index_empty: self.is_transaction_index_empty,
             epochs,
             plugin_data: self.plugin_data.as_deref().map(Box::from),
-        })
+        };
+        segment.is_valid().then_some(segment)
     }
 }
 

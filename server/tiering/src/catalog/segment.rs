@@ -7,6 +7,9 @@ use millrace_engine::partition::epochs::EpochStart;
 use millrace_engine::types::{LeaderEpoch, NodeId, Offset, TimestampMs, TopicPartition, Uuid};
 use millrace_store::format::{Manifest, SegmentName, SegmentSummary};
 
+/// The broker in the records and manifests of segments that a restore has rewritten. They count only if a plan has them.
+pub const REWRITER: NodeId = -1;
+
 /// The states of a segment, in their order and with Kafka's numbers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SegmentState {
@@ -106,6 +109,15 @@ impl RemoteSegment {
             event_timestamp: self.changed_ms,
             epochs: self.epochs.iter().map(|it| (it.epoch, it.start_offset)).collect(),
         }
+    }
+
+    /// Whether Kafka would accept its record.
+    #[must_use]
+    pub fn is_valid(&self) -> bool {
+        (0..self.end).contains(&self.start)
+            && i32::try_from(self.bytes).is_ok()
+            && !self.epochs.is_empty()
+            && self.epochs.is_sorted_by_key(|it| it.start_offset)
     }
 
     /// Whether it can be read.

@@ -1,6 +1,6 @@
 //! The local file that saves a broker from reading a partition of `__remote_log_metadata` from its start. It is only a cache.
 //!
-//! It has a header, the segments of all partitions in the order of the header, and a CRC-32C.
+//! It has a header, the packed segments of all partitions in the order of the header, and a CRC-32C.
 
 use std::sync::Arc;
 
@@ -10,11 +10,13 @@ use millrace_engine::message;
 use millrace_engine::record::crc;
 use millrace_engine::types::{TopicPartition, Uuid};
 
-use super::Segments;
 use super::contents::Stored;
+use super::packed::Unpack;
 use super::record::{PartitionKey, SegmentRecord};
+use super::{RemoteSegment, Segments};
 
-const VERSION: i16 = 0;
+/// Version 0 has a [`SegmentRecord`] for each segment instead of packs.
+const VERSION: i16 = 1;
 
 message! {
     /// Everything but the segments.
@@ -32,7 +34,13 @@ message! {
     pub struct SnapshotPartition {
         key: PartitionKey,
         deleted_end: i64,
-        segment_count: i64,
+        /// The number of its packs, or records.
+        entry_count: i64,
+    }
+
+    /// Some segments, as they are in memory.
+    pub struct SnapshotPack(0..=0, flexible 0..) {
+        bytes: Bytes,
     }
 }
 
@@ -44,7 +52,7 @@ pub fn encode(log: TopicPartition, stored: &Stored) -> Option<Bytes> {
     let partitions = stored.partitions.iter().map(|(id, segments)| SnapshotPartition {
         key: PartitionKey::new(*id, segments.topic()),
         deleted_end: segments.deleted_end.unwrap_or(-1),
-        segment_count: segments.iter().len() as i64,
+        entry_count: segments.packs().len() as i64,
     });
     let (last_batch_offset, last_batch_crc) = stored.last_batch?;
     let header = SnapshotHeader {
@@ -58,20 +66,19 @@ pub fn encode(log: TopicPartition, stored: &Stored) -> Option<Bytes> {
     };
     let mut writer = Writer::contiguous();
     header.encode(0, &mut writer);
-    for segment in stored.partitions.values().flat_map(|it| it.iter()) {
-        SegmentRecord::new(PartitionKey::default(), segment).encode(0, &mut writer);
+    for pack in stored.partitions.values().flat_map(|it| it.packs()) {
+        SnapshotPack { bytes: Bytes::copy_from_slice(pack.bytes()) }.encode(0, &mut writer);
     }
     let mut bytes = Vec::from(writer.finish().ok()?.into_bytes());
     bytes.extend(crc::append(0, &bytes).to_be_bytes());
     Some(bytes.into())
 }
 
-/// Returns `None` if the file is corrupt, has another version, or belongs to an earlier topic.
+/// Returns `None` if the file is corrupt, has a later version, or belongs to an earlier topic.
 pub fn decode(log: TopicPartition, file: &Bytes) -> Option<Stored> {
     let (body, checksum) = file.split_last_chunk()?;
-    if crc::append(0, body) != u32::from_be_bytes(*checksum)
-        || !body.starts_with(&VERSION.to_be_bytes())
-    {
+    let version = i16::from_be_bytes(*body.first_chunk()?);
+    if crc::append(0, body) != u32::from_be_bytes(*checksum) || !(0..=VERSION).contains(&version) {
         return None;
     }
     let mut reader = Reader::trusted(file.slice_ref(body));
@@ -79,8 +86,16 @@ pub fn decode(log: TopicPartition, file: &Bytes) -> Option<Stored> {
     let partitions = header.partitions.into_iter().map(|partition| {
         let mut segments = Segments::new(&partition.key.topic, []);
         segments.deleted_end = Some(partition.deleted_end).filter(|end| *end >= 0);
-        for _ in 0..partition.segment_count {
-            segments.insert(SegmentRecord::decode(0, &mut reader).ok()?.segment()?);
+        for _ in 0..partition.entry_count {
+            if version == 0 {
+                segments.put(SegmentRecord::decode(0, &mut reader).ok()?.segment()?);
+                continue;
+            }
+            let bytes = SnapshotPack::decode(0, &mut reader).ok()?.bytes;
+            let some = Vec::from_iter(Unpack::new(&bytes).filter(RemoteSegment::is_valid));
+            segments
+                .append(&some)
+                .filter(|()| some.len().try_into().ok() == bytes.first().copied())?;
         }
         Some((partition.key.id(), Arc::new(segments)))
     });

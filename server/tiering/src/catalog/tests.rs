@@ -136,7 +136,7 @@ fn records_and_their_partitions_are_those_of_kafka() {
     assert_eq!(values.iter().map(|it| format!("{it:x}")).collect::<Vec<_>>(), expected);
     let node = Node::new();
     node.append(values);
-    assert_eq!(**node.current().unwrap().get(5, segment.id).unwrap(), segment);
+    assert_eq!(node.current().unwrap().get(5, segment.id).unwrap(), segment);
     let topic_id = "tW3xk9ZqRbK8m1Yv7cLp4Q".parse().unwrap();
     let place = |partition| metadata_partition(TopicPartition { topic_id, partition }, 50);
     assert_eq!([0, 1, 2, 3, 4].map(place), [2, 6, 47, 7, 5]);
@@ -287,9 +287,16 @@ fn deleted_topics_are_listed_until_their_segments_are_gone() {
 #[test]
 fn without_memory_uploads_stop_before_deletions_do() {
     let node = Node::new();
-    node.host.settings.set(TieringSettings { memory_bytes: 20_000, ..Default::default() });
+    node.host.settings.set(TieringSettings { memory_bytes: 4_000, ..Default::default() });
     let add = |n: &Offset| node.host.run(node.tiering.catalog.add(P, "t", &nth(*n))).is_ok();
-    assert!((100..200).contains(&(0..500).take_while(add).count()));
+    let problem = || node.tiering.current_stats().problem();
+    let warned = (0..500).take_while(|n| problem().is_none() && add(n)).count();
+    assert!(problem().unwrap().contains("millrace.memory.bytes"));
+    let stopped = warned + (warned as Offset..500).take_while(add).count();
+    assert!(
+        warned > 0 && warned * 5 < stopped && (100..200).contains(&stopped),
+        "{warned} {stopped}"
+    );
     node.set(0, DeleteStarted);
     node.announce(500..700);
     assert!(node.current().unwrap_err().to_string().contains("millrace.memory.bytes"));

@@ -86,7 +86,7 @@ impl Catalog {
         let segment = contents.get(partition, id).filter(|it| it.state < state)?;
         let key = PartitionKey::new(partition, contents.segments(partition).topic());
         let (broker, event_timestamp) = (self.host.node_id(), self.host.wall_ms());
-        Some(UpdateRecord { broker, event_timestamp, ..UpdateRecord::new(key, segment, state) })
+        Some(UpdateRecord { broker, event_timestamp, ..UpdateRecord::new(key, &segment, state) })
     }
 
     /// Appends the values as one batch, and reads to the end.

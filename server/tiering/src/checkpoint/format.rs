@@ -159,6 +159,11 @@ pub fn folder(prefix: &str, cluster_id: &str) -> String {
     format!("{}{name}/", clusters_folder(prefix))
 }
 
+/// The key of the plan with which a restored cluster began.
+pub fn plan_key(prefix: &str, cluster_id: &str) -> String {
+    folder(prefix, cluster_id) + "plan"
+}
+
 /// The parent of each [`folder`].
 pub fn clusters_folder(prefix: &str) -> String {
     format!("{prefix}millrace/clusters/")

@@ -4,9 +4,13 @@
 //! their logs a margin after that time. If their clocks differ by less, each transaction that was decided up to the time of the round has
 //! all its records below the ends that they save. `tools/src/bucket_restore/cut.rs` builds on that.
 
+mod audit;
+#[cfg(test)]
+mod audit_tests;
 pub mod format;
 mod group_offsets;
 pub(crate) mod identity;
+mod lost_manifest;
 #[cfg(test)]
 mod tests;
 mod thinning;
@@ -20,7 +24,6 @@ use millrace_engine::io::join_all::join_all;
 use millrace_engine::metadata::MetadataImage;
 use millrace_engine::metadata::bootstrap::store_implied_features;
 use millrace_engine::metadata::configs::ResourceKind;
-use millrace_engine::metadata::controller::offsets_topic::PARTITIONS_IN_USE_PREFIX;
 use millrace_engine::metadata::controller::topic_name::{
     CONSUMER_OFFSETS, REMOTE_LOG_METADATA, SHARE_GROUP_STATE, TRANSACTION_STATE, is_internal,
 };
@@ -40,10 +43,9 @@ use crate::{Host, Tiering, TieringError, ownership};
 const MARGIN_MS_MAX: i64 = 10_000;
 /// Old objects are deleted after this many writes.
 const WRITES_PER_THINNING: u64 = 16;
+/// After this many rounds, a broker checks that the bucket still has what it has written last.
+const ROUNDS_PER_CHECK: u64 = 10;
 const DESCRIPTIONS_IN_FLIGHT: usize = 64;
-/// Settings of brokers with one of these in their names stay out of the bucket.
-const SECRET_WORDS: [&str; 8] =
-    ["password", "secret", "jaas", "key", "token", "credential", "rsm.", "rlmm."];
 
 #[derive(Clone, Copy)]
 struct Round {
@@ -59,6 +61,8 @@ struct Saver {
     checkpoint: Bytes,
     groups: BTreeMap<TopicPartition, GroupOffsets>,
     writes_until_thinning: u64,
+    written: BTreeMap<Content, ObjectName>,
+    rounds: u64,
 }
 
 /// Runs the rounds until the broker stops.
@@ -73,7 +77,10 @@ pub(crate) async fn run(tiering: Rc<Tiering>) {
         checkpoint: Bytes::new(),
         groups: BTreeMap::new(),
         writes_until_thinning: 0,
+        written: BTreeMap::new(),
+        rounds: 0,
     };
+    host.spawn(audit::run(Rc::clone(&saver.tiering)));
     // The logs are still opening. The metadata also tell a repeated restore that this node has run.
     if let Err(error) = saver.save_metadata(host.wall_ms() - margin_ms).await {
         tracing::debug!(%error, "cannot save the metadata in the bucket yet");
@@ -108,6 +115,10 @@ pub(crate) async fn run(tiering: Rc<Tiering>) {
 impl Saver {
     async fn save(&mut self, round: Round) -> Result<(), TieringError> {
         let host = Rc::clone(&self.tiering.host);
+        self.rounds += 1;
+        if self.rounds.is_multiple_of(ROUNDS_PER_CHECK) {
+            self.forget_removed().await?;
+        }
         self.save_metadata(round.time_ms).await?;
         let image = Arc::clone(&self.image);
         let has_transactions = image.topics.by_name(TRANSACTION_STATE).is_some();
@@ -148,17 +159,35 @@ impl Saver {
         Ok(())
     }
 
+    /// Makes the round write again what a lifecycle rule or an operator has removed. An idle broker would never do so otherwise.
+    async fn forget_removed(&mut self) -> Result<(), TieringError> {
+        let names = ObjectName::list(&*self.tiering.store, &self.folder).await?;
+        for (content, name) in self.written.extract_if(.., |_, name| !names.contains(name)) {
+            let object = self.tiering.config.describe(&name.key(&self.folder));
+            tracing::warn!(
+                object,
+                "an object that a restore needs has disappeared: writing it again (exempt the prefix from lifecycle rules)"
+            );
+            match content {
+                Content::Metadata => self.image = Arc::default(),
+                Content::Checkpoint => self.checkpoint = Bytes::new(),
+            }
+        }
+        Ok(())
+    }
+
     async fn save_metadata(&mut self, time_ms: TimestampMs) -> Result<(), TieringError> {
         let host = Rc::clone(&self.tiering.host);
         // A leader that was replaced before the time of the round must not save the end of its log.
         host.barrier().await?;
         let (image, node_id) = (host.image(), host.node_id());
         let (new, old) = (Arc::clone(&image), Arc::clone(&self.image));
+        let is_sensitive = host.sensitive_settings();
         let encode = move || {
             if new.provenance == old.provenance || new.is_same_state(&old) {
                 return Ok(None);
             }
-            let public = without_secrets(&store_implied_features(&new, node_id))?;
+            let public = without_secrets(&store_implied_features(&new, node_id), is_sensitive)?;
             format::encode(&SavedMetadata::new(&public, time_ms)?).map(Some)
         };
         if let Some(bytes) = host.compute(Urgency::Background, encode).await?? {
@@ -187,6 +216,7 @@ impl Saver {
         ownership::ensure(tiering).await?;
         tiering.store.put(&name.key(&self.folder), vec![bytes]).await?;
         tiering.stats.borrow_mut().checkpoints.bytes += size;
+        self.written.insert(content, name);
         self.writes_until_thinning = self.writes_until_thinning.saturating_sub(1);
         Ok(())
     }
@@ -242,13 +272,13 @@ async fn describe(host: &dyn Host, topic: &TopicImage) -> Vec<SavedLog> {
 }
 
 /// Also leaves out all settings of single brokers, because key stores are useless without their passwords.
-fn without_secrets(image: &MetadataImage) -> Result<Arc<MetadataImage>, StoreError> {
+fn without_secrets(
+    image: &MetadataImage,
+    is_sensitive: fn(&str) -> bool,
+) -> Result<Arc<MetadataImage>, StoreError> {
     let is_secret = |record: &MetadataRecord| match record {
-        // This name ends with a random id, which may contain any word.
-        MetadataRecord::Config(it) if it.name.starts_with(PARTITIONS_IN_USE_PREFIX) => false,
         MetadataRecord::Config(it) if it.resource_type == ResourceKind::BROKER.0 => {
-            !it.resource_name.is_empty()
-                || SECRET_WORDS.iter().any(|word| it.name.to_lowercase().contains(word))
+            !it.resource_name.is_empty() || is_sensitive(&it.name)
         }
         other => matches!(other, MetadataRecord::DelegationToken(_)),
     };

@@ -116,11 +116,12 @@ fn a_broker_deletes_its_own_rounds_from_the_future() {
 }
 
 #[test]
-fn passwords_stay_out_of_the_bucket() {
+fn sensitive_settings_stay_out_of_the_bucket() {
     let mut builder = ImageBuilder::new(&MetadataImage::default());
     for (broker, name, value) in [
         ("1", "listener.name.a.ssl.keystore.password", "hidden"),
-        ("", "listener.name.a.plain.sasl.jaas.config", "hidden"),
+        ("1", "log.retention.ms", "hidden"),
+        ("", "schema.registry.basic.auth.user.info", "hidden"),
         ("", "log.retention.ms", "12345"),
     ] {
         let config = Config {
@@ -131,7 +132,8 @@ fn passwords_stay_out_of_the_bucket() {
         };
         builder.apply(config.into()).unwrap();
     }
-    let saved = SavedMetadata::new(&without_secrets(builder.image()).unwrap(), 0).unwrap();
+    let public = without_secrets(builder.image(), |name| name != "log.retention.ms").unwrap();
+    let saved = SavedMetadata::new(&public, 0).unwrap();
     let text = String::from_utf8_lossy(&saved.snapshot);
     assert!(text.contains("12345") && !text.contains("hidden"));
 }

@@ -23,8 +23,11 @@ pub(super) async fn upload(
     let (partition, topic) = (log.version.partition, &*log.topic);
     let segments = catalog.current(partition).await?;
     let before = segments.finished_from(hole.start - 1).find(|it| it.end == hole.start);
-    let epoch =
-        log.epochs.epoch_of(hole.start).or_else(|| Some(before?.epochs.last()?.epoch)).unwrap_or(0);
+    let epoch = log
+        .epochs
+        .epoch_of(hole.start)
+        .or_else(|| Some(before.as_ref()?.epochs.last()?.epoch))
+        .unwrap_or(0);
     // The segment has one epoch, and offsets that fit into its indexes.
     let later = log.epochs.starts().iter().map(|it| it.start_offset).find(|it| *it > hole.start);
     let end =
@@ -48,7 +51,7 @@ pub(super) async fn upload(
         *it == RemoteSegment { id: it.id, changed_ms: it.changed_ms, ..new.clone() }
     };
     let earlier = segments.iter().find(|it| it.start == new.start && is_same(it));
-    let segment = earlier.map_or_else(|| new.clone(), |it| (**it).clone());
+    let segment = earlier.clone().unwrap_or(new);
     let files = Indexes {
         producer_snapshot: producer_snapshot::encode(&[]).into(),
         leader_epoch: epochs_up_to(log, &segments, &segment).to_text().into(),
@@ -79,7 +82,7 @@ fn epochs_up_to(log: &TieredLog, segments: &Segments, last: &RemoteSegment) -> L
         .finished_from(history.start)
         .filter(|it| it.end <= last.start && it.is_within(history));
     let mut epochs = LeaderEpochs::default();
-    for it in earlier.flat_map(|it| it.epochs.iter()).chain(&last.epochs) {
+    for it in earlier.flat_map(|it| it.epochs).chain(last.epochs.clone()) {
         if epochs.latest().is_none_or(|latest| latest.epoch < it.epoch) {
             epochs.assign(it.epoch, it.start_offset);
         }

@@ -41,7 +41,7 @@ pub(crate) struct Expiry {
 struct Batch<'a> {
     partition: TopicPartition,
     topic: &'a str,
-    segments: &'a [Arc<RemoteSegment>],
+    segments: &'a [RemoteSegment],
 }
 
 impl Batch<'_> {
@@ -86,7 +86,7 @@ impl Expiry {
         }
         let log = raised.as_deref().unwrap_or(log);
         let hole = plan::hole(log, &segments, log.offsets.log_start());
-        let obsolete: Vec<_> = plan::obsolete(log, &segments, host.wall_ms()).cloned().collect();
+        let obsolete: Vec<_> = plan::obsolete(log, &segments, host.wall_ms()).collect();
         drop(segments);
         for segments in obsolete.chunks(BATCH_SEGMENTS) {
             let _slot = self.slots.take_one_of(host.settings().deletions_max).await;
@@ -157,7 +157,7 @@ impl Expiry {
         }
         let (topic, due) = (Arc::clone(known.topic()), self.due(&known));
         let all: Vec<_> =
-            known.iter().filter(|it| it.state < SegmentState::DeleteStarted).cloned().collect();
+            known.iter().filter(|it| it.state < SegmentState::DeleteStarted).collect();
         drop(known);
         for segments in all.chunks(BATCH_SEGMENTS) {
             ownership::ensure(&self.tiering).await?;
@@ -175,7 +175,7 @@ impl Expiry {
         let is_urgent = |it: &RemoteSegment| it.start < log.local_start || self.is_due(it);
         for segment in plan::still_needed(log, segments).filter(|it| is_urgent(it)) {
             let _slot = self.rescues.take_one_of(1).await;
-            has_copied |= Box::pin(rescue::copy_segment(&self.tiering, log, segment)).await?;
+            has_copied |= Box::pin(rescue::copy_segment(&self.tiering, log, &segment)).await?;
         }
         Ok(has_copied)
     }
@@ -210,7 +210,7 @@ impl Expiry {
         &self,
         partition: TopicPartition,
         topic: &str,
-        due: &[Arc<RemoteSegment>],
+        due: &[RemoteSegment],
     ) -> Result<(), TieringError> {
         let Tiering { host, catalog, .. } = &*self.tiering;
         for segments in due.chunks(BATCH_SEGMENTS) {
@@ -224,9 +224,8 @@ impl Expiry {
         Ok(())
     }
 
-    fn due(&self, segments: &Segments) -> Vec<Arc<RemoteSegment>> {
-        let started = segments.iter().filter(|it| it.state == SegmentState::DeleteStarted);
-        started.filter(|it| self.is_due(it)).cloned().collect()
+    fn due(&self, segments: &Segments) -> Vec<RemoteSegment> {
+        segments.unfinished().filter(|it| self.is_due(it)).collect()
     }
 
     fn is_due(&self, segment: &RemoteSegment) -> bool {

@@ -1,7 +1,6 @@
 //! Decides where a tiered log starts, and which remote segments are deleted.
 
 use std::ops::Range;
-use std::sync::Arc;
 
 use millrace_engine::metadata::MetadataImage;
 use millrace_engine::metadata::support::is_tiered;
@@ -57,7 +56,7 @@ pub(super) fn obsolete<'a>(
     log: &'a TieredLog,
     segments: &'a Segments,
     now_ms: TimestampMs,
-) -> impl Iterator<Item = &'a Arc<RemoteSegment>> {
+) -> impl Iterator<Item = RemoteSegment> {
     let start = log.offsets.log_start();
     let is_settled = log.settled_start >= start;
     let last_epoch = |segment: &RemoteSegment| segment.epochs.last().map(|it| it.epoch);
@@ -90,9 +89,9 @@ pub(super) fn obsolete<'a>(
 pub(super) fn still_needed<'a>(
     log: &'a TieredLog,
     segments: &'a Segments,
-) -> impl Iterator<Item = &'a Arc<RemoteSegment>> {
+) -> impl Iterator<Item = RemoteSegment> {
     let started =
-        segments.iter().filter(|it| log.is_tiered && it.state == SegmentState::DeleteStarted);
+        segments.unfinished().filter(|it| log.is_tiered && it.state == SegmentState::DeleteStarted);
     started.filter(|segment| {
         let history = history_from(log, segment.start.max(log.offsets.log_start()));
         let shared = segment.shared_with(history);
@@ -144,7 +143,7 @@ fn remote_stretches(log: &TieredLog, segments: &Segments, start: Offset) -> Vec<
             // The catalog has no positions, so the size of a part is estimated from its offsets.
             let bytes = u64::from(segment.bytes).saturating_mul(end.abs_diff(covered))
                 / segment.end.abs_diff(segment.start);
-            stretches.push(Stretch { end, bytes, newest_ms: newest_ms(segment) });
+            stretches.push(Stretch { end, bytes, newest_ms: newest_ms(&segment) });
             covered = end;
         }
     }

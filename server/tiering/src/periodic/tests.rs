@@ -292,7 +292,7 @@ fn deletion_that_is_recorded_after_the_local_one_loses_nothing() {
     assert_eq!(contents(), before);
     assert_eq!(catalog.cached(partition).unwrap().finished_from(0).count(), 3);
     for segment in catalog.cached(partition).unwrap().finished_from(0) {
-        let keys = broker.tiering.keys(partition, "orders", segment).unwrap();
+        let keys = broker.tiering.keys(partition, "orders", &segment).unwrap();
         let stored = broker.host.run(StoredManifest::download(&*broker.store, &keys)).unwrap();
         assert!(stored.decode().unwrap().1.is_some());
     }

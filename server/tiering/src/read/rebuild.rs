@@ -24,7 +24,7 @@ impl Tiering {
     ) -> Result<Vec<Arc<RemoteSegment>>, TieringError> {
         let segments = self.catalog.current(id).await?;
         let mut found = Vec::from_iter(
-            segments.finished_from(offset - 1).take_while(|it| it.start <= offset).cloned(),
+            segments.finished_from(offset - 1).take_while(|it| it.start <= offset).map(Arc::new),
         );
         if found.is_empty() {
             catalog::recover(self, id, offset - 1..offset);

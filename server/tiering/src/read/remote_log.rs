@@ -39,7 +39,7 @@ impl RemoteLog {
         let history =
             History { epochs: self.replica.epochs.starts(), start: self.start, end: Offset::MAX };
         let (segment, end) = segments.find(offset, history).filter(|_| offset < self.end)?;
-        let (topic, segment) = (Arc::clone(segments.topic()), Arc::clone(segment));
+        let (topic, segment) = (Arc::clone(segments.topic()), Arc::new(segment));
         Some(Extent { topic, segment, start: offset, end: end.min(self.end) })
     }
 

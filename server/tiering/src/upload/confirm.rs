@@ -151,5 +151,5 @@ fn segment_at(
 ) -> Result<(Arc<RemoteSegment>, Offset), TieringError> {
     let segments = tiering.catalog.cached(log.version.partition).unwrap_or_default();
     let found = segments.find(offset, history_from(log, offset.min(log.local_start)));
-    found.map(|(segment, end)| (Arc::clone(segment), end)).ok_or(TieringError::SegmentDeleted)
+    found.map(|(segment, end)| (Arc::new(segment), end)).ok_or(TieringError::SegmentDeleted)
 }

@@ -69,10 +69,8 @@ impl Uploads {
             is_failing: state.upload.is_failing() || state.confirmation.is_failing(),
             ..PartitionStats::default()
         };
-        for segment in segments.iter().flat_map(|it| it.finished_from(0)) {
-            stats.remote_segments += 1;
-            stats.remote_bytes += u64::from(segment.bytes);
-        }
+        (stats.remote_segments, stats.remote_bytes) =
+            segments.map(|it| it.finished_totals()).unwrap_or_default();
         stats
     }
 

@@ -280,6 +280,21 @@ groups:
           summary: "{{ $labels.instance }} has found a missing or corrupt object"
           description: Consumers stop at its offsets. The log of the broker names the object. See "Failures" in docs/operate/tiered-storage.md.
 
+      - alert: MillraceObjectsMissing
+        expr: millrace_tiering_missing_objects > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} objects of {{ $labels.instance }} have disappeared from the bucket"
+          description: Check the lifecycle rules, and put the objects back from earlier versions. `millrace-tools health` names one.
+
+      - alert: MillraceSegmentListLarge
+        expr: millrace_tiering_segment_list_percent >= 75
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The list of remote segments takes {{ $value }}% of its memory on {{ $labels.instance }}"
+          description: Uploads stop at 400%. Raise millrace.memory.bytes or millrace.tiering.roll.ms.
+
       - alert: MillraceCheckpointsFailing
         expr: increase(millrace_tiering_checkpoint_errors_total[15m]) > 0 and increase(millrace_tiering_checkpoints_total[15m]) == 0
         for: 15m

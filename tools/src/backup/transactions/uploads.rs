@@ -41,7 +41,7 @@ impl Repairs {
             for &(partition, first) in &changed {
                 let segments = contents.segments(partition);
                 for segment in segments.iter().filter(|it| it.end > first) {
-                    for value in deleted_values(partition, segments.topic(), segment) {
+                    for value in deleted_values(partition, segments.topic(), &segment) {
                         self.edits.entry(index).or_default().append_value(&value, now_ms);
                     }
                 }

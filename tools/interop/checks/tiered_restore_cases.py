@@ -188,8 +188,9 @@ def unclean_election(context: Context) -> None:
         until(lambda: rows(restore(first), "split")[0]["end_offset"] < 6, "no checkpoint has the election")
         lose(*cluster.nodes)
     node = single_node(context)
-    for count in 5, 6:
-        restore(node, *execute())
+    expect_refusal(node, "does not get the offsets 5 to 5", *execute())
+    for count, flags in (5, ["--accept-loss"]), (6, []):
+        restore(node, *flags, *execute())
         with node:
             produce(context, "split", range(count, count + 1))
             found = read(context, ("split", 0))

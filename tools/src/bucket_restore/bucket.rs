@@ -1,40 +1,25 @@
 //! Reads the objects of a bucket.
 
-use std::collections::BTreeMap;
-use std::ops::Range;
+use std::cell::RefCell;
 
 use bytes::Bytes;
 use millrace_engine::codec::Message;
-use millrace_engine::io::join_all::join_all;
-use millrace_engine::log::file_names::validate_topic_name;
-use millrace_engine::types::{TopicId, Uuid};
 use millrace_store::format::{
     Checksum, Indexes, Manifest, ObjectKeys, SegmentName, StoredManifest,
 };
-use millrace_store::{ErrorKind, Store, StoreClient, StoreConfig, StoreError};
-use millrace_tiering::catalog::RemoteSegment;
+use millrace_store::{ErrorKind, Store, StoreConfig, StoreError};
 use millrace_tiering::checkpoint::format::{self, OBJECT_BYTES_MAX, ObjectName};
 
+use super::known_segments::KnownSegments;
 use super::plan::Plan;
-use super::report::Report;
-use crate::quantity::quantity;
-
-const MANIFESTS_IN_FLIGHT: usize = 64;
-/// A stray key must not create billions of partitions.
-const PARTITIONS: Range<i32> = 0..1_000_000;
+use super::retrying_store::RetryingStore;
 
 type Result<T> = std::result::Result<T, StoreError>;
 
 pub(super) struct Bucket {
-    pub store: StoreClient,
+    pub store: RetryingStore,
     pub config: StoreConfig,
-}
-
-/// The complete segments of a topic, of any history.
-#[derive(Default)]
-pub(super) struct FoundTopic {
-    pub name: String,
-    pub partitions: BTreeMap<i32, Vec<RemoteSegment>>,
+    pub known: RefCell<KnownSegments>,
 }
 
 /// A segment whose manifest has been read.
@@ -51,7 +36,7 @@ impl Bucket {
     }
 
     pub fn plan_key(&self, cluster_id: &str) -> String {
-        self.folder(cluster_id) + "plan"
+        format::plan_key(&self.config.key_prefix, cluster_id)
     }
 
     pub async fn plan(&self, cluster_id: &str) -> Result<Option<Plan>> {
@@ -97,84 +82,6 @@ impl Bucket {
         let (manifest, checksums) = stored.decode().map_err(self.with_key(&keys.manifest))?;
         Ok(OpenSegment { bucket: self, keys, manifest, checksums })
     }
-
-    /// Lists the bucket, and reads every manifest.
-    pub async fn find_segments(
-        &self,
-        report: &mut Report,
-    ) -> Result<BTreeMap<TopicId, FoundTopic>> {
-        let prefix = &self.config.key_prefix;
-        let folder = prefix.trim_end_matches(|c| c != '/');
-        let (mut names, mut sizes) = (BTreeMap::<Uuid, SegmentName>::new(), BTreeMap::new());
-        format::for_each_object(&self.store, folder, |object| {
-            if let Some(name) = SegmentName::of_key(prefix, &object.key)
-                && validate_topic_name(&name.topic).is_ok()
-                && PARTITIONS.contains(&name.partition)
-            {
-                names.insert(name.id, name);
-                sizes.insert(object.key, object.size);
-            }
-        })
-        .await?;
-        let (mut topics, mut incomplete) = (BTreeMap::<TopicId, FoundTopic>::new(), Vec::new());
-        for some in names.into_values().collect::<Vec<_>>().chunks(MANIFESTS_IN_FLIGHT) {
-            for (name, found) in
-                some.iter().zip(join_all(some.iter().map(|name| self.describe(name, &sizes))).await)
-            {
-                match found {
-                    Ok(Some(segment)) => {
-                        let topic = topics.entry(name.topic_id).or_default();
-                        topic.name.clone_from(&name.topic);
-                        topic.partitions.entry(name.partition).or_default().push(segment);
-                    }
-                    Ok(None) => incomplete.push(self.config.describe(&self.keys(name)?.log)),
-                    Err(error) if error.kind == ErrorKind::Corrupt => {
-                        report.losses.push(error.message)
-                    }
-                    Err(error) => return Err(error),
-                }
-            }
-        }
-        if let Some(first) = incomplete.first() {
-            let count = quantity(incomplete.len(), "segment");
-            report.warnings.push(format!(
-                "the bucket keeps the unused objects of {count} without a manifest, such as {first}"
-            ));
-        }
-        Ok(topics)
-    }
-
-    /// None if the segment was being uploaded or deleted.
-    async fn describe(
-        &self,
-        name: &SegmentName,
-        sizes: &BTreeMap<String, u64>,
-    ) -> Result<Option<RemoteSegment>> {
-        let opened =
-            if_found(self.open(name).await)?.filter(|it| sizes.contains_key(&it.keys.manifest));
-        let Some(OpenSegment { keys, manifest, .. }) = opened else { return Ok(None) };
-        for (key, size) in
-            [(&keys.log, manifest.chunks.stored_bytes()), (&keys.indexes, manifest.indexes_bytes())]
-        {
-            if sizes.get(key) != Some(&size) {
-                let key = self.config.describe(key);
-                return Err(StoreError::corrupt(format!(
-                    "{key} is missing, or does not have {size} bytes"
-                )));
-            }
-        }
-        let is_own =
-            manifest.segment.as_ref().is_some_and(|it| it.name == *name && !it.epochs.is_empty());
-        match RemoteSegment::from_manifest(&manifest)
-            .filter(|it| is_own && (0..it.end).contains(&it.start))
-        {
-            None => Err(StoreError::corrupt(format!(
-                "{} does not describe its segment",
-                self.config.describe(&keys.manifest)
-            ))),
-            segment => Ok(segment),
-        }
-    }
 }
 
 impl OpenSegment<'_> {
@@ -219,7 +126,7 @@ impl OpenSegment<'_> {
     }
 }
 
-fn if_found<T>(result: Result<T>) -> Result<Option<T>> {
+pub(super) fn if_found<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(error) if error.kind == ErrorKind::NotFound => Ok(None),
         result => result.map(Some),

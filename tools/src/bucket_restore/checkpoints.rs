@@ -34,10 +34,25 @@ pub(super) struct Checkpoints<'a> {
 #[derive(Default)]
 pub(super) struct Latest {
     pub logs: BTreeMap<TopicPartition, SavedLog>,
+    /// The logs with transactions that were further at this time than in later rounds. Those rounds come from a backup that has run.
+    pub gone_back_after: BTreeMap<TopicPartition, TimestampMs>,
     pub groups: Groups,
     pub shares: Groups,
     /// The topics that existed before the metadata were saved.
     pub older_topics: BTreeSet<TopicId>,
+}
+
+impl Latest {
+    /// Takes the logs of the newest round first.
+    pub fn add_log(&mut self, log: SavedLog, time_ms: TimestampMs) {
+        let (id, position) = (id_of(&log), |it: &SavedLog| (it.leader_epoch, it.end));
+        let newer = self.logs.get(&id).map(position);
+        if newer < Some(position(&log)) {
+            self.gone_back_after
+                .extend(newer.filter(|_| log.has_transactions).map(|_| (id, time_ms)));
+            self.logs.insert(id, log);
+        }
+    }
 }
 
 pub(super) fn id_of(log: &SavedLog) -> TopicPartition {
@@ -96,13 +111,7 @@ impl<'a> Checkpoints<'a> {
                     checkpoint.topics.iter().map(|it| it.id).filter(|_| time_ms < metadata_ms),
                 );
                 for log in checkpoint.logs {
-                    if latest
-                        .logs
-                        .get(&id_of(&log))
-                        .is_none_or(|it| it.leader_epoch < log.leader_epoch)
-                    {
-                        latest.logs.insert(id_of(&log), log);
-                    }
+                    latest.add_log(log, time_ms);
                 }
                 for groups in checkpoint.shares {
                     latest.shares.entry(groups.partition).or_insert(groups.offsets);

@@ -21,6 +21,8 @@ use super::checkpoints::{Groups, id_of};
 pub(super) struct Cut {
     /// The partitions that no round has proved so far, each with the offset before which it has all records and their markers.
     pub unproved: BTreeMap<TopicPartition, Offset>,
+    /// Later rounds prove nothing about these partitions, because they do not know all their records.
+    pub gone_back_after: BTreeMap<TopicPartition, TimestampMs>,
     /// `__consumer_offsets`, if its transactions have to be complete.
     pub offsets_topic: Option<TopicId>,
     /// None as long as no round qualifies. All transactions are aborted then.
@@ -34,7 +36,7 @@ impl Cut {
     /// Takes the next older round.
     pub fn consider(&mut self, time_ms: TimestampMs, round: Vec<Checkpoint>) -> ControlFlow<()> {
         let is_candidate = self.time_ms.is_none() && round.iter().all(|it| it.has_transactions);
-        if is_candidate && let Some(obstacle) = self.obstacle(&round) {
+        if is_candidate && let Some(obstacle) = self.obstacle(time_ms, &round) {
             self.limited_by = Some(obstacle);
             return ControlFlow::Continue(());
         }
@@ -51,12 +53,13 @@ impl Cut {
         }
     }
 
-    fn obstacle(&mut self, round: &[Checkpoint]) -> Option<TopicPartition> {
+    fn obstacle(&mut self, time_ms: TimestampMs, round: &[Checkpoint]) -> Option<TopicPartition> {
         for log in round.iter().flat_map(|it| &it.logs) {
             if self
                 .unproved
                 .get(&id_of(log))
                 .is_some_and(|end| !log.has_transactions || log.end <= *end)
+                && self.gone_back_after.get(&id_of(log)).is_none_or(|last| time_ms <= *last)
             {
                 self.unproved.remove(&id_of(log));
             }

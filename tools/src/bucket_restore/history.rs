@@ -1,17 +1,22 @@
 //! Chooses the segments of a partition: those of its latest history.
+//!
+//! A later leader epoch does not show that the records which it replaces were given up: a backup that was started has one too. So a
+//! segment is deleted only if the log start has passed it, or if the chosen segments have its records.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 
 use millrace_engine::partition::epochs::LeaderEpochs;
 use millrace_engine::types::{LeaderEpoch, Offset};
-use millrace_tiering::catalog::{History, RemoteSegment, Segments};
+use millrace_store::format::SegmentName;
+use millrace_tiering::catalog::{History, REWRITER, RemoteSegment, Segments};
 use millrace_tiering::checkpoint::format::SavedLog;
 
 use super::Result;
 use super::bucket::Bucket;
 use super::checkpoints::id_of;
-use super::plan::{PlannedLog, REWRITER};
+use super::plan::PlannedLog;
+use super::rewrite::read_producers;
 
 #[derive(Default)]
 pub(super) struct Chain {
@@ -23,6 +28,12 @@ pub(super) struct Chain {
     pub holes: Vec<Range<Offset>>,
     /// The segments that the new cluster deletes.
     pub obsolete: Vec<RemoteSegment>,
+    /// The offsets at which the bucket has records of another history. Their segments stay.
+    pub abandoned: Vec<Range<Offset>>,
+    /// The end of the latest history, if the chain continues with an earlier one.
+    pub continued_from: Option<Offset>,
+    /// The number of segments that an earlier restore has left out, and that stay again.
+    pub earlier_unused: usize,
 }
 
 pub(super) fn last_epoch(segment: &RemoteSegment) -> LeaderEpoch {
@@ -44,26 +55,47 @@ impl Chain {
             (is_later && it.broker != REWRITER)
                 || earlier.is_some_and(|log| log.segments.binary_search(&it.id).is_ok())
         });
-        let parse = |text: &[u8]| LeaderEpochs::from_text(&String::from_utf8_lossy(text));
-        let mut epochs = parse(&saved.epochs).unwrap_or_default();
+        let name = |it: &RemoteSegment| it.name(id_of(saved), topic);
+        let mut epochs = parse_epochs(&saved.epochs).unwrap_or_default();
         if let Some(newest) = usable.iter().max_by_key(|it| (last_epoch(it), it.end))
             && epochs.latest().is_none_or(|known| known.epoch < last_epoch(newest))
         {
-            let segment = bucket.open(&newest.name(id_of(saved), topic)).await?;
-            epochs = parse(&segment.indexes().await?.leader_epoch)
-                .map_err(|error| segment.corrupt(error))?;
+            epochs = read_epochs(bucket, &name(newest)).await?;
         }
-        let mut chain = Self::choose(&Segments::new(topic, usable), &epochs, saved.start);
-        // An operator may have put back what the earlier restore lacked. The brokers find it again.
-        let gaps: Vec<_> =
-            chain.holes.iter().cloned().chain(Some(saved.start..chain.offsets.start)).collect();
-        let fills_gap = |it: &RemoteSegment| {
-            gaps.iter().any(|gap| it.start.max(gap.start) < it.end.min(gap.end))
-        };
-        chain
-            .obsolete
-            .extend(foreign.into_iter().filter(|it| it.broker == REWRITER || !fills_gap(it)));
+        let all = Segments::new(topic, usable);
+        let mut chain = Self::choose(&all, &epochs, saved.start);
+        // The checkpoints that prove transactions complete are those of the latest history.
+        let history = History { epochs: epochs.starts(), start: saved.start, end: Offset::MAX };
+        let others = all.finished_from(saved.start).filter(|it| !it.is_within(history));
+        if let Some(other) = others.max_by_key(|it| (last_epoch(it), it.end))
+            && !saved.has_transactions
+            && let end = saved.end.max(chain.offsets.end)
+            && let longer = read_epochs(bucket, &name(&other)).await?
+            && continues(History { end, ..history }, &longer)
+            && other.end > end
+            && !read_producers(bucket, &name(&other)).await?.has_transactions()
+        {
+            chain = Self { continued_from: Some(end), ..Self::choose(&all, &longer, saved.start) };
+        }
+        chain.sort_out(foreign, saved.start);
         Ok(chain)
+    }
+
+    /// Decides on the segments that an earlier restore has not used. They may be of another history, whose log start is unknown. Or an
+    /// operator has put back what that restore lacked, and the brokers find it again.
+    pub fn sort_out(&mut self, earlier: Vec<RemoteSegment>, start: Offset) {
+        let history = History { epochs: self.epochs.starts(), start, end: self.offsets.end };
+        let is_covered = |it: &RemoteSegment| {
+            it.is_within(history)
+                && it.start.max(start) >= self.offsets.start
+                && self.holes.iter().all(|hole| it.end <= hole.start || hole.end <= it.start)
+        };
+        let has_forked = !self.abandoned.is_empty()
+            || earlier.iter().any(|it| it.end > start && !it.is_within(history));
+        let (covered, kept): (Vec<_>, Vec<_>) =
+            earlier.into_iter().partition(|it| !has_forked && is_covered(it));
+        self.obsolete.extend(covered);
+        self.earlier_unused = kept.len();
     }
 
     pub fn choose(all: &Segments, epochs: &LeaderEpochs, start: Offset) -> Self {
@@ -96,11 +128,41 @@ impl Chain {
             }
         }
         chain.epochs.truncate_start(chain.offsets.start);
-        let used: BTreeSet<_> = chain.segments.iter().map(|(it, _)| it.id).collect();
-        let obsolete = all.iter().filter(|it| {
-            !used.contains(&it.id) && (it.end <= start || it.end > chain.offsets.start)
+        for segment in all.finished_from(start) {
+            let shared = segment.shared_with(History { end: Offset::MAX, ..history });
+            chain.abandoned.extend(Some(shared.end..segment.end).filter(|it| !it.is_empty()));
+        }
+        chain.abandoned.sort_by_key(|it| it.start);
+        chain.abandoned.dedup_by(|next, last| {
+            let is_joined = next.start <= last.end;
+            if is_joined {
+                last.end = last.end.max(next.end);
+            }
+            is_joined
         });
-        chain.obsolete = obsolete.collect();
+        // After a fork, both histories may have used the same epoch for different records.
+        let used: BTreeSet<_> = chain.segments.iter().map(|(it, _)| it.id).collect();
+        let is_duplicate =
+            |it: &RemoteSegment| chain.abandoned.is_empty() && !used.contains(&it.id);
+        chain.obsolete = all.iter().filter(|it| it.end <= start || is_duplicate(it)).collect();
         chain
     }
+}
+
+/// Whether a history with the epochs `longer` has all records of `history`.
+pub(super) fn continues(history: History<'_>, longer: &LeaderEpochs) -> bool {
+    let History { epochs, start, end } = history;
+    let records = RemoteSegment { start, end, epochs: epochs.into(), ..RemoteSegment::default() };
+    records.shared_with(History { epochs: longer.starts(), start, end }).end >= end
+}
+
+fn parse_epochs(text: &[u8]) -> std::result::Result<LeaderEpochs, impl std::fmt::Display + use<>> {
+    LeaderEpochs::from_text(&String::from_utf8_lossy(text))
+}
+
+/// The history up to the end of a segment.
+async fn read_epochs(bucket: &Bucket, name: &SegmentName) -> Result<LeaderEpochs> {
+    let segment = bucket.open(name).await?;
+    Ok(parse_epochs(&segment.indexes().await?.leader_epoch)
+        .map_err(|error| segment.corrupt(error))?)
 }

@@ -22,14 +22,16 @@ use millrace_engine::topic_config::TopicConfig;
 use millrace_engine::types::{NodeId, TimestampMs, TopicId, TopicPartition};
 use millrace_tiering::checkpoint::format::{self, SavedMetadata};
 
-use super::bucket::FoundTopic;
 use super::checkpoints::Latest;
 use super::report::Report;
+use super::search::FoundTopic;
 use super::{Restore, Result, refuse};
 use crate::directory::random_uuid;
 use crate::quorum_recovery::advance;
 
 const TIERING: &str = "remote.storage.enable";
+const UNUSED: &str = "is not tiered in the saved metadata, because it was deleted or changed, or because an older backup has run: \
+    its objects stay in the bucket, unused";
 /// The replication factor of a topic that no checkpoint has.
 const REPLICAS_GUESSED: usize = 3;
 
@@ -85,9 +87,10 @@ pub(super) fn derive(
         let is_new = !latest.older_topics.contains(id)
             && upload_times(topic).all(|time| time >= saved.time_ms);
         let warning = new.add_uploads(*id, topic, is_new, saved.time_ms)?;
-        report
-            .warnings
-            .extend(warning.map(|text| format!("topic {} with id {id} {text}", topic.name)));
+        // The cluster removes the objects of a topic that it deletes, but Kafka often leaves them.
+        let is_lost = warning == Some(UNUSED) && latest.older_topics.contains(id);
+        let lines = if is_lost { &mut report.losses } else { &mut report.warnings };
+        lines.extend(warning.map(|text| format!("topic {} with id {id} {text}", topic.name)));
     }
     new.keep_retention(restore.config, latest, report)?;
     new.remove(TRANSACTION_STATE)?;
@@ -142,11 +145,7 @@ impl Builder {
                 let text = "is newer than the last checkpoint, and gets unlimited retention: check its settings and partitions";
                 (Some(text), REPLICAS_GUESSED)
             }
-            _ => {
-                return Ok(Some(
-                    "was deleted or is no longer tiered: its objects stay in the bucket, unused",
-                ));
-            }
+            _ => return Ok(Some(UNUSED)),
         };
         if warning.is_some() {
             for (setting, value) in [

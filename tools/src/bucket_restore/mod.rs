@@ -4,22 +4,28 @@
 //! are identical. Nothing that the old cluster wrote is changed until the new one runs.
 
 mod bucket;
+mod catalog;
 mod checkpoints;
 mod cut;
 mod directories;
 mod groups;
 mod history;
+mod known_segments;
 mod metadata;
 mod partition;
 mod plan;
 mod planner;
+mod progress;
 pub mod report;
+mod retrying_store;
 mod rewrite;
+mod search;
 mod shorten;
 #[cfg(test)]
 mod tests;
 
 use std::io;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use millrace::config::BrokerConfig;
@@ -29,9 +35,12 @@ use millrace_tiering::ownership::{self, Owner};
 use millrace_tiering::settings::TieringSettings;
 
 use self::bucket::Bucket;
+use self::known_segments::KnownSegments;
 use self::plan::Plan;
 use self::planner::Draft;
+use self::progress::Progress;
 use self::report::Report;
+use self::retrying_store::RetryingStore;
 use crate::backup::output::sleep;
 
 /// A cluster that has written a checkpoint within this many intervals counts as running.
@@ -48,7 +57,9 @@ pub struct Options {
     pub accepts_loss: bool,
     /// Whether to take the bucket from a cluster that seems to run.
     pub takes_over: bool,
-    /// The current time.
+    /// The file that saves a repeated command from reading the manifests again.
+    pub progress_file: Option<PathBuf>,
+    /// The time at which the command began.
     pub now_ms: TimestampMs,
 }
 
@@ -81,16 +92,19 @@ pub struct Restore<'a> {
 }
 
 impl<'a> Restore<'a> {
-    /// Prepares the client of the store.
-    pub fn new(config: &'a BrokerConfig, options: Options) -> Result<Self> {
+    /// Prepares the client of the store. `print` gets lines about the progress.
+    pub fn new(config: &'a BrokerConfig, options: Options, print: fn(&str)) -> Result<Self> {
         let Some(tiering) = &config.tiering else {
             return refuse(millrace::config::tiering::refusal(config).map_or_else(
                 || "the configuration has no bucket: set remote.log.storage.system.enable and rsm.config.*".to_owned(),
                 |problem| problem.to_string(),
             ));
         };
-        let bucket =
-            Bucket { store: StoreClient::start(&tiering.store)?, config: tiering.store.clone() };
+        let bucket = Bucket {
+            store: RetryingStore::new(StoreClient::start(&tiering.store)?, Progress::new(print)),
+            config: tiering.store.clone(),
+            known: KnownSegments::load(options.progress_file.clone())?.into(),
+        };
         Ok(Self { config, settings: tiering.settings, bucket, options })
     }
 
@@ -137,7 +151,13 @@ impl<'a> Restore<'a> {
             ));
         }
         directories::write(self.config, id, &plan)?;
+        self.bucket.known.borrow_mut().remove_file();
         Ok(Some(serde_json::from_slice(&plan.report).map_err(io::Error::other)?))
+    }
+
+    /// Reading a large bucket can take hours.
+    fn now_ms(&self) -> TimestampMs {
+        self.options.now_ms.saturating_add(self.bucket.store.progress.elapsed().as_millis() as i64)
     }
 
     fn is_single_node(&self) -> bool {
@@ -146,7 +166,7 @@ impl<'a> Restore<'a> {
 
     /// The owner, and the condition for replacing it. If its object is lost, that is the cluster that has written last.
     async fn owner(&self) -> Result<(Owner, Condition)> {
-        let Bucket { store, config } = &self.bucket;
+        let Bucket { store, config, .. } = &self.bucket;
         if let Some((owner, version)) = Owner::read(store, &config.key_prefix).await? {
             return Ok((owner, Condition::Matches(version)));
         }
@@ -167,7 +187,7 @@ impl<'a> Restore<'a> {
         if self.config.controller.is_none() && !self.is_single_node() {
             return refuse("restore a controller first, with the same --cluster-id");
         }
-        let Bucket { store, config } = &self.bucket;
+        let Bucket { store, config, .. } = &self.bucket;
         if owner.cluster_id != id {
             if owner.is_unused && !self.options.takes_over {
                 return refuse(format!(
@@ -199,6 +219,10 @@ impl<'a> Restore<'a> {
                 result => result?,
             }
         }
+        let seconds = owner.lease_ms / 1000;
+        (store.progress.print)(&format!(
+            "Waiting {seconds} s until the old cluster has stopped writing."
+        ));
         sleep(Duration::from_millis(owner.lease_ms));
         let plan = self.accept(Draft::new(self, &owner).await?)?.commit(self, id).await?;
         self.check_owner(id).await.map(|()| plan)

@@ -22,6 +22,7 @@ use super::rewrite::{self, LateCommits};
 use super::shorten::Shortened;
 use super::{Result, refuse};
 use crate::markers::join_batches;
+use crate::quantity::quantity;
 
 pub(super) struct Partition {
     pub id: TopicPartition,
@@ -125,6 +126,17 @@ impl Partition {
         report.losses.extend(self.chain.holes.iter().map(|hole| format!(
             "{name} lacks the offsets {} to {}: consumers and retention stop there until you delete the records before {}",
             hole.start, hole.end - 1, hole.end)));
+        report.losses.extend(self.chain.abandoned.iter().map(|range| format!(
+            "{name} does not get the offsets {} to {} that the bucket has from before an unclean election or the start of a backup: \
+             their objects stay in the bucket", range.start, range.end - 1)));
+        report.warnings.extend(self.chain.continued_from.map(|offset| format!(
+            "{name} had gone back to offset {offset} and had no new records, so it gets the later ones of the bucket again")));
+        if self.chain.earlier_unused > 0 {
+            let count = quantity(self.chain.earlier_unused, "segment");
+            report.warnings.push(format!(
+                "the bucket keeps {count} of {name} that an earlier restore has left out"
+            ));
+        }
         match &self.saved {
             Some(saved) if saved.start < start && saved.retention_ms < 0 && saved.retention_bytes < 0 => report.losses.push(format!(
                 "{name} begins at offset {start} instead of {}, although it has unlimited retention", saved.start)),
@@ -134,11 +146,16 @@ impl Partition {
                 "topic {} is not tiered, so transactions lack their records in it", self.topic)),
             _ => {}
         }
+        let abandoned: i64 = self.chain.abandoned.iter().map(|it| it.end - it.start).sum();
         let missing = |saved: &SavedLog| {
             let restored = saved.end.min(end).saturating_sub(saved.start.max(start)).max(0);
             let holes =
                 self.chain.holes.iter().map(|it| saved.end.clamp(it.start, it.end) - it.start);
-            saved.end.saturating_sub(saved.start).saturating_sub(restored - holes.sum::<i64>())
+            saved
+                .end
+                .saturating_sub(saved.start)
+                .saturating_sub(restored - holes.sum::<i64>())
+                .saturating_add(abandoned)
         };
         report.partitions.push(PartitionReport {
             topic: self.topic.to_string(),
@@ -162,7 +179,9 @@ impl Partition {
             let shortened = self.shortened.as_ref().filter(|_| *index == last);
             let new =
                 rewrite::copy(bucket, &old.name(self.id, &self.topic), patches, shortened).await?;
-            self.chain.obsolete.push(std::mem::replace(old, new));
+            let original = std::mem::replace(old, new);
+            // A shortened copy lacks the records of the other history.
+            self.chain.obsolete.extend(shortened.is_none().then_some(original));
         }
         Ok(())
     }

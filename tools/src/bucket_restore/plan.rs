@@ -5,9 +5,6 @@ use millrace_engine::message;
 use millrace_engine::types::{NodeId, TimestampMs, Uuid};
 use millrace_tiering::checkpoint::format::{SavedGroups, SavedLog, SavedMetadata};
 
-/// The broker in the manifests of segments that a restore has rewritten. They count only if a plan has them.
-pub(super) const REWRITER: NodeId = -1;
-
 message! {
     /// The first state of the new cluster. It also serves as its first checkpoint.
     pub struct Plan(0..=0, flexible 0..) {

@@ -12,19 +12,19 @@ use millrace_engine::metadata::controller::topic_name::{
 use millrace_engine::metadata::support::is_tiered;
 use millrace_engine::partition::epochs::LeaderEpochs;
 use millrace_engine::record::builder::{BatchOptions, single_record};
-use millrace_engine::types::{TimestampMs, TopicPartition};
+use millrace_engine::types::{LeaderEpoch, TopicPartition};
 use millrace_store::{Condition, ErrorKind, Store};
-use millrace_tiering::catalog::metadata_partition;
-use millrace_tiering::checkpoint::format::{self, SavedLog, SavedMetadata};
+use millrace_tiering::checkpoint::format::{self, OBJECT_BYTES_MAX, SavedLog, SavedMetadata};
 use millrace_tiering::ownership::Owner;
 
+use super::bucket::Bucket;
 use super::checkpoints::{Checkpoints, Groups, id_of};
 use super::cut::Cut;
-use super::groups::{Offsets, Records};
+use super::groups::Offsets;
 use super::partition::Partition;
 use super::plan::{Plan, PlannedLog};
 use super::report::Report;
-use super::{Restore, Result, metadata, refuse};
+use super::{Restore, Result, catalog, metadata, refuse};
 use crate::markers::join_batches;
 
 const PARTITIONS_IN_FLIGHT: usize = 8;
@@ -43,8 +43,7 @@ impl Draft {
     pub async fn new(restore: &Restore<'_>, owner: &Owner) -> Result<Self> {
         let (bucket, source) = (&restore.bucket, owner.last_writer());
         let mut report = Report { source_cluster_id: source.to_owned(), ..Report::default() };
-        let checkpoints =
-            Checkpoints::list(bucket, source, restore.options.now_ms, &mut report).await?;
+        let checkpoints = Checkpoints::list(bucket, source, restore.now_ms(), &mut report).await?;
         let saved = checkpoints.metadata(&mut report).await?;
         let mut latest = checkpoints.latest(saved.time_ms, &mut report).await?;
         let found = bucket.find_segments(&mut report).await?;
@@ -68,7 +67,7 @@ impl Draft {
         let earlier = checkpoints.plan.iter().flat_map(|plan| &plan.logs);
         let earlier: BTreeMap<_, _> = earlier.map(|log| (id_of(&log.remote), log)).collect();
         draft
-            .for_each_tiered(async |it| {
+            .for_each_tiered(bucket, "Chose the segments", async |it| {
                 let found = found
                     .get(&it.id.topic_id)
                     .and_then(|topic| topic.partitions.get(&it.id.partition));
@@ -81,12 +80,17 @@ impl Draft {
             })
             .await?;
         let mut cut = draft.begin_cut(&restore.options.partial_topics)?;
+        cut.gone_back_after = std::mem::take(&mut latest.gone_back_after);
         checkpoints.for_each_round(|time_ms, round| cut.consider(time_ms, round)).await?;
         let cut_ms = cut.time_ms.unwrap_or(-1);
         draft.report.cut_ms = cut_ms;
         // The operator should learn of the remedy before days of records are downloaded.
         if !draft.is_cut_old() || cut.limited_by.is_none() || restore.options.accepts_loss {
-            draft.for_each_tiered(async |it| it.find_late_commits(bucket, cut_ms).await).await?;
+            draft
+                .for_each_tiered(bucket, "Searched the transactions", async |it| {
+                    it.find_late_commits(bucket, cut_ms).await
+                })
+                .await?;
         }
         draft.describe(&cut, &latest.groups);
         draft.offsets = Offsets::choose(latest, &cut, &draft.partitions, &mut draft.report);
@@ -95,9 +99,14 @@ impl Draft {
 
     async fn for_each_tiered(
         &mut self,
+        bucket: &Bucket,
+        step: &str,
         each: impl AsyncFn(&mut Partition) -> Result<()>,
     ) -> Result<()> {
-        for some in self.partitions.chunks_mut(PARTITIONS_IN_FLIGHT) {
+        let total = self.partitions.len();
+        for (index, some) in self.partitions.chunks_mut(PARTITIONS_IN_FLIGHT).enumerate() {
+            let done = index * PARTITIONS_IN_FLIGHT;
+            bucket.store.progress.show(|| format!("{step} of {done} of {total} partitions."));
             let results =
                 join_all(some.iter_mut().filter(|it| it.is_tiered).map(|it| each(it))).await;
             results.into_iter().collect::<Result<()>>()?;
@@ -146,26 +155,25 @@ impl Draft {
     /// Rewrites segments, and stores the plan. Returns that of another node if it was faster.
     pub async fn commit(mut self, restore: &Restore<'_>, cluster_id: &str) -> Result<Plan> {
         let (bucket, now_ms) = (&restore.bucket, restore.options.now_ms);
-        self.for_each_tiered(async |it| it.rewrite(bucket).await).await?;
-        let (mut logs, mut catalog) = (Vec::new(), Records::new());
+        self.for_each_tiered(bucket, "Rewrote the segments", async |it| it.rewrite(bucket).await)
+            .await?;
+        let logs = self.partitions.iter().map(|it| it.plan(now_ms));
+        let mut logs = logs.collect::<io::Result<Vec<_>>>()?;
         let count = restore.settings.metadata_topic.partitions.unsigned_abs() as usize;
-        for partition in &self.partitions {
-            logs.push(partition.plan(now_ms)?);
-            let records =
-                partition.catalog_values(now_ms).into_iter().map(|value| (None, Some(value)));
-            catalog.entry(metadata_partition(partition.id, count)).or_default().extend(records);
+        logs.extend(self.internal_logs(REMOTE_LOG_METADATA, |index, epoch| {
+            catalog::batches(&self.partitions, (index, count), epoch, now_ms)
+        })?);
+        for (topic, records) in [
+            (CONSUMER_OFFSETS, self.offsets.group_records(&self.image, now_ms)?),
+            (SHARE_GROUP_STATE, self.offsets.share_records(now_ms)),
+        ] {
+            logs.extend(self.internal_logs(topic, |index, epoch| {
+                let batches = records.get(&index).into_iter().flatten().map(|(key, value)| {
+                    single_record(BatchOptions::default(), now_ms, key.as_deref(), value.as_deref())
+                });
+                join_batches(batches, 0, epoch)
+            })?);
         }
-        logs.extend(self.internal_logs(REMOTE_LOG_METADATA, &catalog, now_ms)?);
-        logs.extend(self.internal_logs(
-            CONSUMER_OFFSETS,
-            &self.offsets.group_records(&self.image, now_ms)?,
-            now_ms,
-        )?);
-        logs.extend(self.internal_logs(
-            SHARE_GROUP_STATE,
-            &self.offsets.share_records(now_ms),
-            now_ms,
-        )?);
         let plan = Plan {
             founder: restore.config.node_id,
             brokers: self.report.brokers.clone(),
@@ -177,7 +185,13 @@ impl Draft {
             report: serde_json::to_vec(&self.report).map_err(io::Error::other)?.into(),
         };
         let key = bucket.plan_key(cluster_id);
-        match bucket.store.put_if(&key, format::encode(&plan)?, Condition::Absent).await {
+        let encoded = format::encode(&plan)?;
+        if encoded.len() as u64 > OBJECT_BYTES_MAX {
+            return refuse(
+                "the plan exceeds 1 GiB, so no node could read it: move the folders of some topics out of the bucket",
+            );
+        }
+        match bucket.store.put_if(&key, encoded, Condition::Absent).await {
             Ok(_) => Ok(plan),
             Err(error) if error.kind == ErrorKind::Conflict => {
                 // A request that was sent twice conflicts with itself.
@@ -196,18 +210,15 @@ impl Draft {
     fn internal_logs(
         &self,
         topic: &str,
-        records: &Records,
-        now_ms: TimestampMs,
+        batches_of: impl Fn(i32, LeaderEpoch) -> io::Result<Vec<u8>>,
     ) -> io::Result<Vec<PlannedLog>> {
         let mut logs = Vec::new();
         let Some(topic) = self.image.topics.by_name(topic) else { return Ok(logs) };
         for partition in &topic.partitions {
-            let Some(records) = records.get(&partition.index).filter(|it| !it.is_empty()) else {
+            let batches = batches_of(partition.index, partition.leader_epoch)?;
+            if batches.is_empty() {
                 continue;
-            };
-            let batches = records.iter().map(|(key, value)| {
-                single_record(BatchOptions::default(), now_ms, key.as_deref(), value.as_deref())
-            });
+            }
             let (leader_epoch, mut epochs) = (partition.leader_epoch, LeaderEpochs::default());
             epochs.assign(leader_epoch, 0);
             let epochs = epochs.to_text().into();
@@ -219,7 +230,7 @@ impl Draft {
                     epochs,
                     ..SavedLog::default()
                 },
-                batches: join_batches(batches, 0, leader_epoch)?.into(),
+                batches: batches.into(),
                 ..PlannedLog::default()
             });
         }

@@ -41,7 +41,7 @@ pub struct PartitionReport {
     pub start_offset: Offset,
     /// The offset after the last restored record.
     pub end_offset: Offset,
-    /// How many offsets of the last checkpoint are not restored. None if no checkpoint has the partition.
+    /// How many offsets of the last checkpoint, or of another history in the bucket, are not restored. None if no checkpoint has the partition.
     pub missing_offsets: Option<i64>,
     /// The transactions that the restore aborts, whether they were committed or open.
     pub aborted_transactions: usize,

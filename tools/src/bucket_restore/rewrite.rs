@@ -13,13 +13,12 @@ use millrace_engine::types::{Offset, TimestampMs};
 use millrace_store::format::{
     ChunkIndex, Manifest, SegmentName, SegmentSummary, StoredManifest, compress_chunk,
 };
-use millrace_store::{ObjectWriter, Store};
-use millrace_tiering::catalog::RemoteSegment;
+use millrace_store::{ObjectWriter, Store, StoreError};
+use millrace_tiering::catalog::{REWRITER, RemoteSegment};
 
 use super::Result;
 use super::bucket::{Bucket, OpenSegment};
 use super::history::Chain;
-use super::plan::REWRITER;
 use super::shorten::Shortened;
 use crate::directory::random_uuid;
 use crate::markers::abort_instead;
@@ -128,7 +127,7 @@ pub(super) async fn replay(
     Ok(producers)
 }
 
-/// Uploads a changed copy of a segment under a new name.
+/// Uploads a changed copy of a segment under a new name, and reads it back, because the original may be deleted in its favour.
 pub(super) async fn copy(
     bucket: &Bucket,
     from: &SegmentName,
@@ -142,34 +141,44 @@ pub(super) async fn copy(
     let mut aborted = aborted.ok_or_else(|| old.corrupt("its transaction index is malformed"))?;
     aborted.extend(patches.values().map(|(_, entry)| *entry));
     sort_by_marker(&mut aborted);
-    let mut segment =
-        old.manifest.segment.clone().map(|it| SegmentSummary { name: to, broker: REWRITER, ..it });
+    let mut segment = old.manifest.segment.clone().map(|it| SegmentSummary {
+        name: to.clone(),
+        broker: REWRITER,
+        ..it
+    });
     if let Some((shortened, summary)) = shortened.zip(segment.as_mut()) {
         shortened.apply(summary, &mut indexes);
         aborted.retain(|it| it.last_offset <= summary.end_offset);
     }
     indexes.transaction =
         (!aborted.is_empty()).then(|| AbortedTransaction::encode_index(&aborted).into());
-    let writer = ObjectWriter::new(&bucket.store, keys.log.clone(), bucket.config.part_bytes);
+    let writer = || ObjectWriter::new(&bucket.store, keys.log.clone(), bucket.config.part_bytes);
     let bytes = shortened.map_or(old.manifest.chunks.segment_bytes(), |it| it.bytes);
-    let chunks = copy_batches(&old, bytes, patches, writer).await?;
+    let (chunks, checksum) =
+        bucket.store.repeat(|| copy_batches(&old, bytes, patches, writer())).await?;
     let (checksums, (pieces, indexes)) = (indexes.checksums(), indexes.join());
     bucket.store.put(&keys.indexes, pieces).await?;
     let manifest = Manifest { chunks, indexes, segment };
     let stored = StoredManifest::new(&manifest, Some(checksums))?;
     stored.upload_checksums(&bucket.store, &keys).await?;
     bucket.store.put(&keys.manifest, vec![stored.manifest]).await?;
-    Ok(RemoteSegment::from_manifest(&manifest)
-        .ok_or_else(|| old.corrupt("its manifest has changed"))?)
+    let (new, mut found) = (bucket.open(&to).await?, 0);
+    new.indexes().await?;
+    for position in new.pieces() {
+        found = crc32c::crc32c_append(found, &new.piece(position).await?);
+    }
+    let segment = RemoteSegment::from_manifest(&new.manifest).filter(|_| found == checksum);
+    Ok(segment.ok_or_else(|| new.corrupt("the store does not return what was uploaded"))?)
 }
 
+/// Returns the layout of the copy, and the CRC-32C of its batches.
 async fn copy_batches(
     old: &OpenSegment<'_>,
     bytes: u64,
     patches: &Patches,
     mut writer: ObjectWriter<'_>,
-) -> Result<ChunkIndex> {
-    let (chunks, mut sizes) = (&old.manifest.chunks, Vec::new());
+) -> std::result::Result<(ChunkIndex, u32), StoreError> {
+    let (chunks, mut sizes, mut checksum) = (&old.manifest.chunks, Vec::new(), 0);
     let is_compressed = chunks.compressed_chunk_bytes().is_some();
     let mut changes =
         patches.iter().flat_map(|(position, (marker, _))| (*position..).zip(marker)).peekable();
@@ -181,13 +190,15 @@ async fn copy_batches(
             piece[(position - start) as usize] = *byte;
         }
         piece.truncate((bytes - start) as usize);
+        checksum = crc32c::crc32c_append(checksum, &piece);
         let stored = if is_compressed { compress_chunk(&piece)? } else { piece.into() };
         sizes.push(stored.len() as u32);
         writer.write(stored).await?;
     }
     writer.finish().await?;
-    Ok(match is_compressed {
+    let chunks = match is_compressed {
         true => ChunkIndex::compressed(old.piece_bytes() as u32, bytes, &sizes),
         false => ChunkIndex::plain(old.piece_bytes() as u32, bytes),
-    })
+    };
+    Ok((chunks, checksum))
 }

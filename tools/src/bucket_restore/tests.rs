@@ -2,13 +2,15 @@
 
 use millrace_engine::partition::epochs::LeaderEpochs;
 use millrace_engine::types::{TopicPartition, Uuid};
-use millrace_tiering::catalog::{RemoteSegment, SegmentState, Segments};
+use millrace_tiering::catalog::{History, RemoteSegment, SegmentState, Segments};
 use millrace_tiering::checkpoint::format::{
     Checkpoint, SavedGroups, SavedLog, SavedOffset, SavedTopic,
 };
 
+use super::checkpoints::Latest;
 use super::cut::Cut;
-use super::history::Chain;
+use super::history::{Chain, continues};
+use super::known_segments::{GROUP_SEGMENTS, KnownSegments};
 
 const LOG: TopicPartition = TopicPartition { topic_id: Uuid(100), partition: 0 };
 const OFFSETS: Uuid = Uuid(101);
@@ -21,6 +23,19 @@ fn epochs(starts: &[(i32, i64)]) -> LeaderEpochs {
     epochs
 }
 
+/// From the epoch, start and end of each segment.
+fn numbered(segments: &[(i32, i64, i64)]) -> Vec<RemoteSegment> {
+    let segment = |(id, &(epoch, start, end))| RemoteSegment {
+        id: Uuid(id),
+        start,
+        end,
+        state: SegmentState::CopyFinished,
+        epochs: epochs(&[(epoch, start)]).starts().into(),
+        ..RemoteSegment::default()
+    };
+    (0..).zip(segments).map(segment).collect()
+}
+
 #[test]
 fn the_chain_follows_the_latest_history() {
     // The log start; the epoch, start and end of each segment; the restored offsets, the used and the obsolete segments, and the hole.
@@ -30,26 +45,74 @@ fn the_chain_follows_the_latest_history() {
             vec![(0, 0, 5), (0, 5, 12), (0, 8, 20), (0, 9, 11)],
             (5..20, vec![1, 2], vec![0, 3], None),
         ),
-        (0, vec![(0, 0, 30), (0, 30, 50), (2, 20, 25)], (0..25, vec![0, 2], vec![1], None)),
+        (0, vec![(0, 0, 30), (0, 30, 50), (2, 20, 25)], (0..25, vec![0, 2], vec![], None)),
         (0, vec![(0, 0, 10), (0, 10, 30)], (0..20, vec![0, 1], vec![], None)),
-        (0, vec![(0, 0, 30), (0, 10, 15)], (0..20, vec![0], vec![1], None)),
+        (0, vec![(0, 0, 30), (0, 10, 15)], (0..20, vec![0], vec![], None)),
         (0, vec![(0, 0, 5), (0, 10, 20)], (0..20, vec![0, 1], vec![], Some(5..10))),
         (0, vec![(0, 10, 20)], (10..20, vec![0], vec![], None)),
         (15, vec![(0, 0, 10)], (15..15, vec![], vec![0], None)),
     ] {
-        let all = (0..).zip(segments).map(|(id, (epoch, start, end))| RemoteSegment {
-            id: Uuid(id),
-            start,
-            end,
-            state: SegmentState::CopyFinished,
-            epochs: epochs(&[(epoch, start)]).starts().into(),
-            ..RemoteSegment::default()
-        });
+        let all = numbered(&segments);
         let chain = Chain::choose(&Segments::new("topic", all), &epochs(&[(0, 0), (2, 20)]), start);
         let used: Vec<_> = chain.segments.iter().map(|(it, _)| it.id.0).collect();
         let obsolete: Vec<_> = chain.obsolete.iter().map(|it| it.id.0).collect();
         assert_eq!((chain.offsets, used, obsolete, chain.holes.first().cloned()), expected);
     }
+}
+
+#[test]
+fn records_of_another_history_are_reported_and_never_deleted() {
+    // A backup with the offsets up to 14 has run. The original used epoch 1 too, from offset 30.
+    let all = numbered(&[(0, 0, 10), (0, 10, 20), (0, 20, 30), (1, 30, 40), (1, 15, 45)]);
+    let chain = Chain::choose(&Segments::new("topic", all), &epochs(&[(0, 0), (1, 15)]), 0);
+    assert_eq!((chain.offsets, chain.obsolete), (0..45, vec![]));
+    assert!(chain.abandoned.into_iter().eq(std::iter::once(15..30)));
+}
+
+#[test]
+fn a_second_restore_deletes_only_what_its_chain_has() {
+    let own = Segments::new("topic", numbered(&[(0, 0, 15), (9, 15, 70)]));
+    // The log start, a segment that the first restore has left out, and whether it stays.
+    for (start, left_out, stays) in [
+        (0, (0, 0, 10), false),
+        (0, (0, 10, 20), true),
+        (0, (0, 70, 80), true),
+        (60, (0, 20, 30), true),
+    ] {
+        let mut chain = Chain::choose(&own, &epochs(&[(0, 0), (9, 15)]), start);
+        chain.obsolete.clear();
+        chain.sort_out(numbered(&[left_out]), start);
+        assert_eq!((chain.earlier_unused == 1, chain.obsolete.is_empty()), (stays, stays));
+    }
+}
+
+#[test]
+fn an_earlier_history_continues_only_a_log_without_new_records() {
+    let (backup, original) = (epochs(&[(0, 0), (1, 15)]), epochs(&[(0, 0), (1, 30)]));
+    let continued = |end| continues(History { epochs: backup.starts(), start: 0, end }, &original);
+    assert_eq!([0, 15, 16, 40].map(continued), [true, true, false, false]);
+}
+
+#[test]
+fn progress_survives_an_interruption_and_overwrites_no_other_file() {
+    let path = std::env::temp_dir().join(format!("millrace-progress-{}", std::process::id()));
+    let load = || KnownSegments::load(Some(path.clone()));
+    let all = numbered(&[(0, 5, 9); 2 * GROUP_SEGMENTS]);
+    let count = |known: &KnownSegments| {
+        all.iter().filter(|it| known.get(it.id, 7).as_ref() == Some(*it)).count()
+    };
+    let mut known = load().unwrap();
+    all.iter().for_each(|it| known.add(7, it).unwrap());
+    let file = std::fs::read(&path).unwrap();
+    std::fs::write(&path, &file[..file.len() - 1]).unwrap();
+    let mut known = load().unwrap();
+    assert_eq!((count(&known), known.get(all[0].id, 8)), (GROUP_SEGMENTS, None));
+    all[GROUP_SEGMENTS..].iter().for_each(|it| known.add(7, it).unwrap());
+    assert_eq!(count(&load().unwrap()), all.len());
+    std::fs::write(&path, "node.id=1").unwrap();
+    assert!(load().is_err());
+    known.remove_file();
+    assert!(!path.exists());
 }
 
 fn offset(offset: i64, is_transactional: bool) -> Vec<SavedOffset> {
@@ -79,6 +142,35 @@ fn cut_with(changed: i64, change: fn(&mut Checkpoint)) -> Cut {
         cut.consider(time, vec![checkpoint])
     });
     cut
+}
+
+#[test]
+fn rounds_of_a_backup_that_has_run_prove_no_transactions() {
+    let log = |leader_epoch, end| SavedLog {
+        topic_id: LOG.topic_id,
+        leader_epoch,
+        end,
+        has_transactions: true,
+        ..SavedLog::default()
+    };
+    // The epoch of the backup, which runs at time 30. The original had epoch 2, and the bucket has its log up to offset 25.
+    for backup in [1, 2] {
+        let (rounds, mut latest) =
+            ([(30, log(backup, 5)), (20, log(2, 40)), (10, log(2, 20))], Latest::default());
+        rounds.iter().for_each(|(time, log)| latest.add_log(log.clone(), *time));
+        assert_eq!(latest.logs[&LOG].end, 40);
+        let gone_back_after = latest.gone_back_after;
+        let mut cut = Cut { unproved: [(LOG, 25)].into(), gone_back_after, ..Cut::default() };
+        let _flow = rounds.into_iter().try_for_each(|(time, log)| {
+            let topics = vec![SavedTopic { id: LOG.topic_id, partitions: 1 }];
+            let logs = vec![log];
+            cut.consider(
+                time,
+                vec![Checkpoint { has_transactions: true, topics, logs, ..Checkpoint::default() }],
+            )
+        });
+        assert_eq!(cut.time_ms, Some(10));
+    }
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! `storage restore`, which builds a node from the bucket of tiered storage.
 
 use std::io;
+use std::path::PathBuf;
 
 use clap::Args;
 use futures_lite::future::block_on;
@@ -11,7 +12,7 @@ use millrace_tools::bucket_restore::report::Report;
 use millrace_tools::bucket_restore::{Options, Restore};
 
 use super::{ConfigArg, config_error};
-use crate::commands::error::{CommandError, invalid};
+use crate::commands::error::{CommandError, invalid, print_error};
 use crate::output::Output;
 
 #[derive(Args)]
@@ -33,6 +34,9 @@ pub(super) struct RestoreArgs {
     /// Continue although the old cluster has written a checkpoint recently, or a restore with another id has begun.
     #[arg(long)]
     take_over: bool,
+    /// Where a restore of many segments saves what it has read. The default is the configuration file with .restore-progress appended.
+    #[arg(long, value_name = "FILE")]
+    progress_file: Option<PathBuf>,
     /// Take the bucket from the old cluster for good, and write the directories.
     #[arg(long, requires = "cluster_id")]
     execute: bool,
@@ -42,17 +46,22 @@ impl RestoreArgs {
     pub(super) fn run(&self, out: &mut Output<'_>) -> Result<(), CommandError> {
         let loaded = load_file(Some(&self.config.config), &[], &HostEnvironment::detect());
         let config = loaded.map_err(config_error)?.config;
-        let options = Options {
-            brokers: self.brokers.clone(),
-            partial_topics: self.partial_transactions.clone(),
-            accepts_loss: self.accept_loss,
-            takes_over: self.take_over,
-            now_ms: unix_ms(),
-        };
-        let report = Restore::new(&config, options).and_then(|restore| match self.cluster_id {
-            Some(id) if self.execute => block_on(restore.execute(id)),
-            _ => block_on(restore.examine()).map(Some),
-        });
+        let options =
+            Options {
+                brokers: self.brokers.clone(),
+                partial_topics: self.partial_transactions.clone(),
+                accepts_loss: self.accept_loss,
+                takes_over: self.take_over,
+                progress_file: Some(self.progress_file.clone().unwrap_or_else(|| {
+                    self.config.config.with_added_extension("restore-progress")
+                })),
+                now_ms: unix_ms(),
+            };
+        let report =
+            Restore::new(&config, options, print_error).and_then(|restore| match self.cluster_id {
+                Some(id) if self.execute => block_on(restore.execute(id)),
+                _ => block_on(restore.examine()).map(Some),
+            });
         let report = report.or_else(|error| invalid(error.to_string()))?;
         out.set("executed", self.execute && report.is_some());
         let Some(report) = report else {

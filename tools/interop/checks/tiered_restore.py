@@ -161,6 +161,9 @@ def whole_node(context: Context) -> None:
         transact(context, range(5))
         wait_for_uploads(node)
         disable_uploads(context, "slow", "true")
+        # Thinning may remove any two rounds, so more of them have to lie between the transactions.
+        wait_for_uploads(node)
+        wait_for_uploads(node)
         transact(context, range(5, 8))
         client, plain = confluent.admin(context), confluent.consumer(context, "plain")
         wait_for_all(client.delete_records([TopicPartition("input", 0, 3)]))

@@ -23,6 +23,7 @@ mod old_wal;
 mod partition_dirs;
 mod recovery;
 mod refusals;
+pub mod refused_node;
 mod reserved_space;
 mod shard_tasks;
 mod shutdown;

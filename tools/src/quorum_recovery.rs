@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use millrace_controller::STATE_FILE;
 use millrace_engine::boot::lock::DirLock;
@@ -80,8 +81,10 @@ pub fn recover(
     let mut id = SnapshotId::from_image(&loaded.image);
     // The copy is named after the snapshot that an interrupted run has written.
     if !copy_path(&path, id).is_dir() {
-        let image =
+        let mut image =
             advance(&suspend_retention(&loaded.image)?, last_epoch(&path, &loaded), now_ms)?;
+        // The leader calls registered controllers, and those of the original still run if this is a copy. Others register again.
+        Arc::make_mut(&mut image.cluster).controllers.clear();
         id = SnapshotId::from_image(&image);
         let endpoints = survivor.endpoints.clone();
         let voter = Voter { key, endpoints, kraft_version_min: 0, kraft_version_max: 1 };
@@ -278,7 +281,7 @@ fn print_next_steps(
     )?;
     for line in [
         "  1. Start this controller.",
-        "  2. Start the other controllers with empty metadata directories, and add them if they do not join by themselves.",
+        "  2. On the other controllers, move __cluster_metadata-0 away, and keep all partitions. Start them, and add them if they do not join by themselves.",
         "  3. Restart the brokers that have registered after the last change. Then check topics, ACLs and users.",
         "  4. Partitions stay offline if their last leader is lost. Accept the longest remaining log with millrace-tools leader-election --election-type unclean.",
         "  5. Bring quarantined records back: millrace-tools storage quarantine lists them, and storage adopt appends them.",

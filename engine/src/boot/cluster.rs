@@ -5,18 +5,21 @@ use std::error::Error;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use futures_lite::future::BoxedLocal;
+use futures_lite::future::{BoxedLocal, or};
 
+use super::identity::check_history;
 use super::load_metadata::load_snapshot;
 use super::lost_replicas::{mark_lost_replicas, record_unplaced_replicas};
 use super::recovery::LogDirContents;
 use super::refusals::{check_first_metadata, check_update};
-use super::{BootError, EngineSettings};
+use super::{BootError, EngineSettings, refused_node};
 use crate::io::Env;
 use crate::metadata::broker_config::BrokerOverrides;
 use crate::metadata::dir_assignments::DirAssignments;
 use crate::metadata::loader::MetadataLoader;
-use crate::metadata::observer::{CommittedMetadata, Observer, ObserverFetch, ObserverReply};
+use crate::metadata::observer::{
+    CommittedMetadata, FetchedMetadata, Observer, ObserverFetch, ObserverReply,
+};
 use crate::metadata::placement::LogDirs;
 use crate::metadata::snapshot_schedule::SnapshotSchedule;
 use crate::metadata::topics::DIRECTORY_LOST;
@@ -31,6 +34,8 @@ use crate::types::{Nanos, Offset, TopicPartition, Uuid};
 const WAITING_LOG_DELAY_MS: u64 = 3_000;
 /// How often the broker logs that it still waits for the quorum.
 const WAITING_LOG_INTERVAL_MS: u64 = 10_000;
+/// How often a broker that waits for the quorum checks whether it has to stop.
+const STOP_CHECK_INTERVAL_MS: u64 = 100;
 
 /// Registers the broker with the active controller. Runs on shard 0 once all shards have the metadata, and completes when the controller
 /// has unfenced the broker.
@@ -118,8 +123,29 @@ impl<'a, E: Env> Attempts<'a, E> {
         Self { env, signals, next_log: None }
     }
 
-    const fn on_success(&mut self) {
-        self.next_log = None;
+    /// Controllers that answer may still have no leader.
+    fn on_reply(&mut self, request: ObserverFetch, reply: &ObserverReply) {
+        let (known, named) = (request.leader.epoch, reply.leader.epoch);
+        match reply.fetched {
+            FetchedMetadata::NotLeader if named < known => self.wait(&format!(
+                "a controller is at epoch {named}, but this broker knows epoch {known}: check that the controllers have their volumes"
+            )),
+            FetchedMetadata::NotLeader => {
+                self.wait("their quorum has no leader: start a majority of the voters, whose logs say which ones are missing");
+            }
+            _ => self.next_log = None,
+        }
+    }
+
+    /// Ends a request of a starting broker early if that has to stop.
+    async fn unless_stopped<T>(&self, request: BoxedLocal<T>) -> Result<T, BootError> {
+        let stopped = async {
+            while !self.signals.shutdown.has_started() {
+                self.env.sleep_until(self.env.now().plus_ms(STOP_CHECK_INTERVAL_MS)).await;
+            }
+            Err(BootError::Stopped)
+        };
+        or(stopped, async { Ok(request.await) }).await
     }
 
     /// Returns an error if there is no point in repeating the request.
@@ -127,17 +153,20 @@ impl<'a, E: Env> Attempts<'a, E> {
         if self.signals.shutdown.has_started() {
             return Err(BootError::Stopped);
         }
-        let reason = match error {
+        match error {
             QuorumError::Refused(reason) => return Err(BootError::Quorum(reason)),
-            QuorumError::Unavailable(reason) => reason,
-        };
+            QuorumError::Unavailable(reason) => self.wait(&reason),
+        }
+        Ok(())
+    }
+
+    fn wait(&mut self, reason: &str) {
         let now = self.env.now();
         let next_log = self.next_log.get_or_insert(now.plus_ms(WAITING_LOG_DELAY_MS));
         if now >= *next_log {
             *next_log = now.plus_ms(WAITING_LOG_INTERVAL_MS);
             tracing::warn!(reason, "waiting for the controllers of the cluster");
         }
-        Ok(())
     }
 }
 
@@ -149,7 +178,7 @@ async fn fetch_cluster_id<E: Env>(
 ) -> Result<String, BootError> {
     let mut attempts = Attempts::new(env, signals);
     loop {
-        match quorum.cluster_id().await {
+        match attempts.unless_stopped(quorum.cluster_id()).await? {
             Ok(id) => return Ok(id),
             Err(error) => attempts.on_error(error)?,
         }
@@ -167,6 +196,10 @@ async fn load_own_snapshot<E: Env>(
     let dir = settings.metadata_dir();
     let created = env.create_dir(&dir).await;
     created.map_err(|source| BootError::Io { path: dir.clone(), source })?;
+    let refusal = refused_node::find(env, &dir, settings.node_id).await;
+    if let Some(message) = refusal.map_err(|source| BootError::Io { path: dir.clone(), source })? {
+        return Err(BootError::Quorum(message));
+    }
     // An Apache Kafka broker may have left a log. Its end may not be committed, so the quorum has to confirm it anyway.
     load_snapshot(env, &dir, 0, Offset::MAX).await
 }
@@ -193,9 +226,10 @@ impl ClusterMetadata {
         let mut observer = Observer::new(loader);
         let mut attempts = Attempts::new(env, signals);
         loop {
-            match quorum.fetch(&identity, observer.next_request()).await {
+            let request = observer.next_request();
+            match attempts.unless_stopped(quorum.fetch(&identity, request)).await? {
                 Ok(reply) => {
-                    attempts.on_success();
+                    attempts.on_reply(request, &reply);
                     observer.on_reply(reply).map_err(|error| {
                         let reason = format!("cannot use the metadata of the cluster: {error}");
                         BootError::Quorum(reason)
@@ -214,6 +248,7 @@ impl ClusterMetadata {
                     let features = unsupported.join(", ");
                     return Err(BootError::UnsupportedClusterFeatures { features });
                 }
+                check_history(env, settings, seen, &first.update.image).await?;
                 check_first_metadata(env, settings, &first.update.image).await?;
                 record_unplaced_replicas(env, settings, seen, &first.update.image).await?;
                 return Ok((
@@ -309,12 +344,11 @@ async fn follow<E: Env>(
 ) {
     let mut attempts = Attempts::new(client.env(), client.signals());
     while !client.is_stopping() {
-        let failure = match quorum.fetch(identity, observer.next_request()).await {
+        let request = observer.next_request();
+        let fetched = quorum.fetch(identity, request).await;
+        let failure = match fetched.inspect(|reply| attempts.on_reply(request, reply)) {
             Ok(reply) => match observer.on_reply(reply) {
-                Ok(()) => {
-                    attempts.on_success();
-                    None
-                }
+                Ok(()) => None,
                 Err(error) if error.is_transient() => {
                     tracing::warn!(%error, "fetching metadata again");
                     None

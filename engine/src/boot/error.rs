@@ -59,6 +59,16 @@ pub enum BootError {
         /// The id in the configuration.
         configured: String,
     },
+    /// The controllers have the id of the cluster, but not its metadata.
+    #[error(
+        "the controllers know neither this broker nor any of its topics, such as that of {}, so they may have begun a second \
+         cluster with the same id: stop them, and start them with their volumes mounted; if this broker was unregistered and these \
+         topics were deleted, use other, empty log directories", path.display()
+    )]
+    OtherHistory {
+        /// The directory of a partition.
+        path: PathBuf,
+    },
     /// Two log directories belong to different clusters.
     #[error(
         "log directory {} belongs to the cluster {found}, but {} to {expected}: remove one of them from \

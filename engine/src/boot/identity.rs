@@ -2,11 +2,13 @@
 
 use bytes::Bytes;
 
+use super::partition_dirs::read_topic_id;
 use super::recovery::{LogDirContents, META_PROPERTIES};
 use super::{BootError, EngineSettings, METADATA_DIR};
 use crate::io::Env;
+use crate::log::file_names::{DirectoryKind, PartitionDirectoryName};
 use crate::log::meta_properties::MetaProperties;
-use crate::metadata::bootstrap;
+use crate::metadata::{MetadataImage, bootstrap};
 use crate::types::Uuid;
 
 /// The cluster id of the log directories. If all directories are new, it is the configured one, if there is one.
@@ -66,6 +68,37 @@ pub(super) fn find_cluster_id(
         }
     }
     Ok(expected.or_else(|| settings.cluster_id.clone()))
+}
+
+/// Refuses the metadata of a second cluster with the same id, which controllers found if they start without their disks.
+///
+/// The cluster of a broker with partitions knows its registration or one of its topics, unless a recovery of the quorum has lost both.
+pub(super) async fn check_history<E: Env>(
+    env: &E,
+    settings: &EngineSettings,
+    seen: &[LogDirContents],
+    image: &MetadataImage,
+) -> Result<(), BootError> {
+    let is_registered = image.cluster.broker(settings.node_id).is_some_and(|broker| {
+        broker.log_dirs.is_empty() || seen.iter().any(|it| broker.log_dirs.contains(&it.id))
+    });
+    if is_registered || image.recovery() != 0 {
+        return Ok(());
+    }
+    let mut unknown = None;
+    for entry in seen.iter().flat_map(|directory| &directory.entries) {
+        let name = PartitionDirectoryName::parse(&entry.name);
+        if name.is_some_and(|it| it.kind == DirectoryKind::Current)
+            && entry.name != METADATA_DIR
+            && let Ok(Some(id)) = read_topic_id(env, &entry.path).await
+        {
+            if image.topics.by_id(id).is_some() {
+                return Ok(());
+            }
+            unknown = Some(entry.path.clone());
+        }
+    }
+    unknown.map_or(Ok(()), |path| Err(BootError::OtherHistory { path }))
 }
 
 pub(super) fn new_id<E: Env>(env: &E) -> Uuid {

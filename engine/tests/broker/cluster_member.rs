@@ -11,7 +11,9 @@ use futures_lite::future::BoxedLocal;
 use millrace_engine::boot::cluster::{
     ClusterMember, JoinContext, ObserverIdentity, Quorum, QuorumError,
 };
-use millrace_engine::boot::{BrokerSignals, EngineSettings};
+use millrace_engine::boot::{
+    BootError, BrokerSignals, EngineSettings, connect_shards, refused_node, run_shard,
+};
 use millrace_engine::io::Env;
 use millrace_engine::io::sim::{Sim, SimEnv};
 use millrace_engine::log::clean_shutdown::{CLEAN_SHUTDOWN, format_clean_shutdown};
@@ -46,6 +48,7 @@ struct Controllers {
     flushed_epoch: Rc<Cell<i64>>,
     /// What replaces the start of the log.
     snapshot: Rc<RefCell<Option<(SnapshotId, Bytes)>>>,
+    has_leader: bool,
 }
 
 impl Controllers {
@@ -57,6 +60,7 @@ impl Controllers {
             previous_epoch: Rc::default(),
             flushed_epoch: Rc::default(),
             snapshot: Rc::default(),
+            has_leader: true,
         };
         controllers.append(feature(METADATA_VERSION, level));
         controllers.append(record::Topic { name: "t".into(), topic_id: TOPIC });
@@ -172,6 +176,10 @@ impl Quorum for Connection {
         let (env, controllers) = (self.env.clone(), self.controllers.clone());
         Box::pin(async move {
             env.sleep_until(env.now().plus_ms(50)).await;
+            if !controllers.has_leader {
+                let leader = QuorumLeader { id: None, epoch: 1 };
+                return Ok(ObserverReply { leader, fetched: FetchedMetadata::NotLeader });
+            }
             let fetched = match (request.target, controllers.snapshot.borrow().clone()) {
                 (FetchTarget::Log { offset, .. }, Some((id, _))) if offset < id.end_offset => {
                     FetchedMetadata::SnapshotNeeded(id)
@@ -339,6 +347,63 @@ fn acls_prevent_the_start_and_suspend_a_running_broker_until_they_are_removed() 
         assert_eq!(signals.suspension.is_active(), is_suspended);
         assert!(!signals.shutdown.has_started());
     }
+}
+
+#[test]
+fn broker_with_partitions_refuses_a_second_cluster_with_the_same_id() {
+    let (sim, first) = (Sim::new(1), Controllers::new(WITH_DIRECTORIES, Uuid(400)));
+    first.elect(2, &[2]);
+    first.start(&sim, settings(2), |_| true).unwrap();
+    run_for_a_second(&sim);
+    sim.kill();
+    let second = Controllers { log: Rc::default(), ..first.clone() };
+    second.append(feature(METADATA_VERSION, WITH_DIRECTORIES));
+    for _ in 0..2 {
+        let error = second.start(&sim, settings(2), |_| true).err().unwrap();
+        assert!(error.contains("second cluster") && has_replica(&sim), "{error}");
+        sim.kill();
+        // The broker has run on an empty directory meanwhile.
+        second.append(record::RegisterBroker {
+            broker_id: 1,
+            log_dirs: vec![Uuid(401)],
+            ..Default::default()
+        });
+    }
+    first.start(&sim, settings(2), |_| true).unwrap();
+}
+
+#[test]
+fn refused_broker_does_not_start_again() {
+    let (sim, controllers) = (Sim::new(1), Controllers::new(WITH_DIRECTORIES, Uuid(400)));
+    let (env, dir) = (sim.env(0), Path::new(LOG_DIR).join("__cluster_metadata-0"));
+    sim.run(async move { refused_node::record(&env, &dir, 1, "a duplicate").await })
+        .unwrap()
+        .unwrap();
+    let error = controllers.start(&sim, settings(2), |_| true).err().unwrap();
+    assert!(error.contains("an earlier start was refused: a duplicate"), "{error}");
+}
+
+#[test]
+fn broker_that_waits_for_a_leader_of_the_quorum_can_be_stopped() {
+    let sim = Sim::new(1);
+    let (env, controllers) = (sim.env(0), Controllers::new(WITH_DIRECTORIES, Uuid(400)));
+    let controllers = Controllers { has_leader: false, ..controllers };
+    let quorum = Rc::new(Connection { env: env.clone(), controllers });
+    let member = ClusterMember { quorum, join: Box::new(|_, _| panic!("there are no metadata")) };
+    let signals = BrokerSignals::new(vec![env.waker()]);
+    let (queues, own) = (connect_shards(&[env.waker()]).remove(0), signals.clone());
+    let is_stopped = Rc::new(Cell::new(false));
+    let result = Rc::clone(&is_stopped);
+    env.clone().spawn(async move {
+        let (report, _reported) = std::sync::mpsc::channel();
+        let serve = Box::new(|_, _| -> BoxedLocal<()> { panic!("it is not registered") });
+        let run = run_shard(env, queues, settings(1).into(), own, Some(member), serve, &report);
+        result.set(matches!(run.await, Err(BootError::Stopped)));
+    });
+    run_for_a_second(&sim);
+    signals.shutdown.start();
+    run_for_a_second(&sim);
+    assert!(is_stopped.get());
 }
 
 #[test]

@@ -74,6 +74,12 @@ impl<E: Env> Quorum<E> {
         self.shared.with(|node| node.image())
     }
 
+    /// The brokers whose registration in [`Self::image`] may have been copied from another cluster. They must not be called.
+    #[must_use]
+    pub fn inherited_brokers(&self) -> Vec<NodeId> {
+        self.shared.with(|node| node.inherited_brokers(&node.image()))
+    }
+
     /// The state of the node.
     #[must_use]
     pub fn status(&self) -> QuorumStatus {

@@ -151,6 +151,13 @@ impl Links {
         self.all.get(address).map(|link| &link.found)
     }
 
+    /// Whether a request to this address has been answered or has failed.
+    pub fn has_tried(&self, address: &Address) -> bool {
+        let is_new =
+            |it: &Link| matches!(it.found, Found::Nothing(_)) && it.failing_since.is_none();
+        self.all.get(address).is_some_and(|link| !is_new(link))
+    }
+
     pub fn of_kafka(&self) -> Vec<&Address> {
         self.all.iter().filter(|(_, link)| link.found == Found::Kafka).map(|(at, _)| at).collect()
     }

@@ -65,12 +65,14 @@ message! {
         circle: Vec<CircleNode>,
         /// Whether they all name the same circle, and its own log and nonce are durable.
         is_ready: bool,
-        /// Whether its log directories have partitions, which a new cluster would not know.
+        /// Whether its log directories have partitions, or it knows of a broker with metadata. A new cluster would know neither.
         has_partitions: bool,
         founding: Option<Founding> [.., null ..] = None,
+        /// The committed voters, if it is a member.
+        voters: Vec<CircleNode> [.., tag 0],
     }
 
-    /// An element of [`PeerStatus::circle`].
+    /// A node with its directory.
     pub struct CircleNode {
         node_id: NodeId,
         directory_id: Uuid,
@@ -113,6 +115,12 @@ impl PeerStatus {
 
     pub fn voter(&self) -> Voter {
         voters::voter(self.key(), &self.registration.end_points)
+    }
+}
+
+impl From<VoterKey> for CircleNode {
+    fn from(key: VoterKey) -> Self {
+        Self { node_id: key.id, directory_id: key.directory_id }
     }
 }
 

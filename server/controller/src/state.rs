@@ -36,6 +36,10 @@ message! {
         retirement: Option<StoredPosition> [.., null ..] = None,
         /// Whether the node has been a voter of its generation.
         was_voter: bool [.., tag 0],
+        /// The addresses, as `host:port`, that the log had when it came to this machine, and from which the node has not heard since.
+        left_behind: Vec<Str> [.., tag 1],
+        /// The end of the log at that time.
+        moved_at: Offset [.., tag 2],
     }
 
     /// One history of a cluster's log. Founding, taking the log over and recovering from a survivor each begin one, and only nodes of the

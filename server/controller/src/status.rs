@@ -44,6 +44,8 @@ pub struct QuorumStatus {
     pub is_active: bool,
     /// Whether its image has what was committed when it found its quorum.
     pub is_loaded: bool,
+    /// Whether it also has what a leader had after this process started. Until then, it may know passwords that are revoked.
+    pub is_current: bool,
     /// False while its disk completes no write, and while it waits to become a voter. Until then, no other voter should be stopped.
     pub is_dependable: bool,
     /// The leader of `epoch`, if it is known to lead.

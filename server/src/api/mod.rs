@@ -217,6 +217,16 @@ pub enum RequestError {
         "the controller has not loaded the ACLs yet, and serves only super.users until then: {0} has to wait"
     )]
     AclsNotLoaded(String),
+    /// The client has logged in with a password that the controller cannot confirm yet.
+    #[error(
+        "the controller has not caught up with its quorum, so its SCRAM users may be outdated: {0} has to wait"
+    )]
+    UsersNotLoaded(String),
+    /// The same, and the cluster has turned out to have other credentials.
+    #[error(
+        "{0} logged in before the controller had the cluster's credentials, and has to log in again"
+    )]
+    OutdatedLogin(String),
     /// A forwarded request has reached a controller that is not the active one. Its envelope reports that.
     #[error("this is not the active controller")]
     NotController,

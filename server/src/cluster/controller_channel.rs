@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use millrace_engine::codec::Wire;
+use millrace_engine::codec::{Str, Wire};
 use millrace_engine::io::Env;
 use millrace_engine::types::{Nanos, NodeId, Uuid};
 
@@ -25,6 +25,7 @@ pub struct ControllerChannel<E: Env> {
     timeout_ms: u64,
     attempt: ControllerTimeouts,
     security: NodeSecurity,
+    cluster_id: Option<Str>,
     /// The addresses from the configuration.
     controllers: Vec<HostPort>,
     /// Index of the next one to ask for the leader of the quorum.
@@ -48,6 +49,7 @@ impl<E: Env> ControllerChannel<E> {
             timeout_ms,
             attempt: ControllerTimeouts::default(),
             security: NodeSecurity::default(),
+            cluster_id: None,
             controllers,
             next: Cell::new(0),
             connection: RefCell::default(),
@@ -67,6 +69,12 @@ impl<E: Env> ControllerChannel<E> {
     #[must_use]
     pub fn with_security(self, security: &NodeSecurity) -> Self {
         Self { security: security.clone(), ..self }
+    }
+
+    /// Ignores controllers of other clusters. One may have got a configured address, and most requests do not name their cluster.
+    #[must_use]
+    pub fn with_cluster_id(self, id: &str) -> Self {
+        Self { cluster_id: Some(id.into()), ..self }
     }
 
     /// Sends a request to the active controller and waits for its response. Sends it again if the controller changes or does not respond,
@@ -189,7 +197,7 @@ impl<E: Env> ControllerChannel<E> {
         let index = self.take_next();
         let address = self.controllers.get(index).expect("at least one controller is configured");
         let asked = self.connect(address).await?;
-        match find_leader(&asked, self.attempt.connect_ms).await? {
+        match find_leader(&asked, self.cluster_id.clone(), self.attempt.connect_ms).await? {
             Some(leader) if leader != *address => self.connect(&leader).await,
             _ => {
                 // The next search starts with the same controller.
@@ -251,6 +259,7 @@ fn is_not_controller(response: &impl Wire) -> bool {
 /// more permissions than those of a broker.
 async fn find_leader(
     controller: &NodeConnection<impl Env>,
+    cluster_id: Option<Str>,
     timeout_ms: u64,
 ) -> Result<Option<HostPort>, NodeError> {
     // Epoch 0 is always outdated, so the response contains no records.
@@ -265,11 +274,17 @@ async fn find_leader(
         topic_id: Uuid::METADATA_TOPIC,
         partitions: vec![partition],
     };
-    let request = FetchRequest { max_bytes: 1, topics: vec![topic], ..Default::default() };
+    let request =
+        FetchRequest { cluster_id, max_bytes: 1, topics: vec![topic], ..Default::default() };
     if controller.version_of(ApiKey::Fetch).is_none_or(|version| version < 13) {
         return Ok(None);
     }
     let response = controller.call(&request, timeout_ms).await?;
+    if response.error_code == ErrorCode::InconsistentClusterId.code() {
+        return Err(
+            controller.error(NodeErrorCause::NotController("it belongs to another cluster"))
+        );
+    }
     let mut partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
     let leader_id = partitions.next().map_or(-1, |partition| partition.current_leader.leader_id);
     if leader_id < 0 {

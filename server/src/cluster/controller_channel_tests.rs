@@ -2,12 +2,13 @@
 
 use std::rc::Rc;
 
+use millrace_engine::codec::Message;
 use millrace_engine::io::sim::SimEnv;
 
 use super::*;
 use crate::cluster::test_node::{leader_of, on_shard, start_node};
 use crate::protocol::frame::response_frame;
-use crate::protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
+use crate::protocol::messages::{FetchResponse, UnregisterBrokerRequest, UnregisterBrokerResponse};
 
 /// The ports of both controllers, and which of them is active.
 #[derive(Default)]
@@ -60,6 +61,24 @@ fn requests_follow_the_active_controller() {
         answered
     });
     assert_eq!(answered, [1, 0, 1]);
+}
+
+#[test]
+fn requests_never_reach_another_cluster_at_a_configured_address() {
+    on_shard(|env| async move {
+        let stranger = start_node(&env, |header, mut reader| {
+            assert_eq!(header.api, ApiKey::Fetch);
+            let request = FetchRequest::decode(header.version, &mut reader).unwrap();
+            let error_code = ErrorCode::InconsistentClusterId.code();
+            let refusal = FetchResponse { error_code, ..Default::default() };
+            let response = if request.cluster_id.is_some() { refusal } else { leader_of(None) };
+            Some(response_frame(header, &response).unwrap())
+        })
+        .await;
+        let own = start_controller(&env, &Rc::default(), 0).await;
+        let channel = ControllerChannel::new(&env, vec![stranger, own], "7".to_owned(), 10_000);
+        channel.with_cluster_id("mine").call(&UnregisterBrokerRequest::default()).await.unwrap();
+    });
 }
 
 #[test]

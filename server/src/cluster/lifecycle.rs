@@ -49,7 +49,7 @@ pub enum JoinError {
     /// The log directories belong to another cluster.
     #[error(
         "the log directories belong to cluster {cluster_id}, but the controllers to another one: correct \
-         controller.quorum.bootstrap.servers, or use empty log directories"
+         controller.quorum.bootstrap.servers, or keep them and use other, empty log directories"
     )]
     OtherCluster {
         /// The cluster id in `meta.properties`.
@@ -184,6 +184,7 @@ impl<E: Env> Member<E> {
             settings.cluster.session_timeout_ms / 2,
         )
         .with_timeouts(settings.cluster.controller_timeouts)
+        .with_cluster_id(&settings.cluster_id)
         .with_security(&settings.cluster.controller_security);
         Self {
             incarnation_id: incarnation_id.unwrap_or(Uuid::ZERO),

@@ -67,6 +67,8 @@ struct State<E: Env> {
     failures: Cell<u32>,
     /// Whether the controllers were found to be recent enough.
     is_accepted: Cell<bool>,
+    /// How many controllers in a row have refused the broker. `None` once a leader has served it.
+    refusals: Cell<Option<usize>>,
 }
 
 impl<E: Env> MetadataFetcher<E> {
@@ -85,6 +87,7 @@ impl<E: Env> MetadataFetcher<E> {
             connection: RefCell::default(),
             failures: Cell::new(0),
             is_accepted: Cell::new(false),
+            refusals: Cell::new(Some(0)),
         }))
     }
 }
@@ -113,6 +116,9 @@ impl<E: Env> Quorum for MetadataFetcher<E> {
             };
             let is_elsewhere =
                 result.as_ref().is_ok_and(|reply| reply.fetched == FetchedMetadata::NotLeader);
+            if result.is_ok() && !is_elsewhere {
+                state.refusals.set(None);
+            }
             let result = state.delay_after_failure(result).await;
             if is_elsewhere {
                 // Controllers can disagree about the leader for a moment.
@@ -128,11 +134,25 @@ impl<E: Env> State<E> {
         self.env.sleep_until(self.env.now().plus_ms(ms)).await;
     }
 
+    /// Another cluster may have got the address of a controller. So a refusal counts only if most configured addresses agree, and
+    /// never stops a broker that has found its cluster.
+    fn weigh_refusal<T>(&self, result: Result<T, QuorumError>) -> Result<T, QuorumError> {
+        let is_refused = matches!(result, Err(QuorumError::Refused(_)));
+        let refusals = self.refusals.get().map(|count| if is_refused { count + 1 } else { 0 });
+        self.refusals.set(refusals);
+        let is_final = refusals.is_some_and(|count| 2 * count > self.controllers.len());
+        match result {
+            Err(QuorumError::Refused(reason)) if !is_final => Err(QuorumError::Unavailable(reason)),
+            other => other,
+        }
+    }
+
     /// Waits after a failure, longer after several of them, and closes the connection.
     async fn delay_after_failure<T>(
         &self,
         result: Result<T, QuorumError>,
     ) -> Result<T, QuorumError> {
+        let result = self.weigh_refusal(result);
         if result.is_ok() {
             self.failures.set(0);
             return result;
@@ -405,7 +425,7 @@ fn check_error(
         Some(ErrorCode::None) => return Ok(()),
         Some(ErrorCode::InconsistentClusterId) => format!(
             "the log directories belong to cluster {cluster_id}, but controller {node} to another one: correct \
-             controller.quorum.bootstrap.servers, or use empty log directories"
+             controller.quorum.bootstrap.servers, or keep them and use other, empty log directories"
         ),
         Some(ErrorCode::ClusterAuthorizationFailed) => format!(
             "controller {node} does not allow this broker to read the metadata: add its principal to super.users of the controllers"

@@ -10,7 +10,7 @@ use crate::protocol::frame::response_frame;
 use crate::protocol::messages::FetchResponse;
 use crate::protocol::messages::fetch::{FetchResponseCurrentLeader, FetchResponseTopic};
 
-fn fetcher(env: &SimEnv, controller: &HostPort) -> MetadataFetcher<SimEnv> {
+fn fetcher(env: &SimEnv, controller: &impl std::fmt::Display) -> MetadataFetcher<SimEnv> {
     let properties = format!(
         "process.roles=broker\nnode.id=4\ncontroller.quorum.bootstrap.servers={controller}\n\
          controller.quorum.request.timeout.ms=60000\ncontroller.quorum.fetch.timeout.ms=60000\n"
@@ -98,6 +98,26 @@ fn a_wrong_cluster_is_refused_and_other_errors_are_not_final() {
     for reply in &replies[1..] {
         assert!(matches!(reply, Err(QuorumError::Unavailable(_))), "{reply:?}");
     }
+}
+
+#[test]
+fn a_stranger_at_one_address_stops_no_broker() {
+    on_shard(|env| async move {
+        let refuse = |header: &_, _| {
+            let error_code = ErrorCode::InconsistentClusterId.code();
+            let response = FetchResponse { error_code, ..Default::default() };
+            Some(response_frame(header, &response).unwrap())
+        };
+        let (first, last) = (start_node(&env, refuse).await, start_node(&env, refuse).await);
+        let leader = start_leader(&env).await;
+        let fetcher = fetcher(&env, &format!("{first},{leader},{last}"));
+        // The last two refusals would be a majority, but the broker has found its cluster by then.
+        for is_served in [false, true, false, false] {
+            let reply =
+                fetcher.fetch(&observer(), request(QuorumLeader { id: None, epoch: 5 })).await;
+            assert!(!matches!(reply, Err(QuorumError::Refused(_))) && reply.is_ok() == is_served);
+        }
+    });
 }
 
 #[test]

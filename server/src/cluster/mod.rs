@@ -2,7 +2,7 @@
 //!
 //! `connection` sends typed requests to one node. `controller_channel` finds the active controller of the quorum.
 //! `forwarding` passes on what the controllers decide. `lifecycle` registers the broker and keeps its session alive.
-//! `replica_fetcher` copies the partitions that other brokers lead.
+//! `duplicate_id` keeps a broker out whose id is in use. `replica_fetcher` copies the partitions that other brokers lead.
 //! `full_disk` hands partitions over while the disk is full. `in_sync_replicas` proposes changes of in-sync replicas.
 //! `log_reports` describes the logs of partitions without a leader to the controller.
 //! `metadata_fetcher` reads the metadata log.
@@ -13,6 +13,7 @@
 pub mod connection;
 pub mod controlled_shutdown;
 pub mod controller_channel;
+pub(crate) mod duplicate_id;
 pub(crate) mod features;
 mod fetched_partitions;
 pub mod forwarding;

@@ -18,6 +18,7 @@ use millrace_engine::metadata::controller::cluster_calls::EndSession;
 use millrace_engine::metadata::{MetadataImage, support};
 use millrace_engine::rpc::ShardClient;
 use millrace_engine::typed_call::TypedCall;
+use millrace_engine::types::NodeId;
 
 use self::fencing::EarlyFencing;
 use self::report::ControllerReport;
@@ -33,8 +34,8 @@ pub struct QuorumController<E: Env> {
     pub fencing: Rc<EarlyFencing<E>>,
     /// It has no shards, and only gives the handlers their metadata.
     client: ShardClient<E>,
-    /// The image of the quorum that the client has a copy of.
-    published: RefCell<Arc<MetadataImage>>,
+    /// The image of the quorum that the client has a copy of, and the brokers in it that are not watched.
+    published: RefCell<(Arc<MetadataImage>, Vec<NodeId>)>,
     has_authorizer: bool,
     /// What other threads know about it.
     pub report: Arc<ControllerReport>,
@@ -80,8 +81,9 @@ impl<E: Env> QuorumController<E> {
 
     /// Gives the handlers the committed metadata.
     pub fn publish_image(&self) {
-        let image = self.quorum.image();
-        if Arc::ptr_eq(&self.published.replace(Arc::clone(&image)), &image) {
+        let (image, inherited) = (self.quorum.image(), self.quorum.inherited_brokers());
+        let before = self.published.replace((Arc::clone(&image), inherited.clone()));
+        if Arc::ptr_eq(&before.0, &image) && before.1 == inherited {
             return;
         }
         // The controller authorizes the requests that brokers forward.
@@ -89,7 +91,8 @@ impl<E: Env> QuorumController<E> {
             let _was_suspended = self.client.signals().suspension.replace(true);
             self.report.fail(&refusal.to_string());
         }
-        self.fencing.on_brokers(image.cluster.brokers.values().map(|broker| &**broker));
+        let brokers = image.cluster.brokers.values().map(|broker| &**broker);
+        self.fencing.on_brokers(brokers.filter(|broker| !inherited.contains(&broker.id)));
         self.client.set_image(image);
     }
 

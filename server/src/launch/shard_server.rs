@@ -21,6 +21,7 @@ use crate::admin::queue::AdminQueue;
 use crate::api::{Broker, deliver_markers, on_shard, serve_other_shards};
 use crate::cluster::controlled_shutdown::ShutdownRequest;
 use crate::cluster::controller_channel::ControllerChannel;
+use crate::cluster::duplicate_id::remember_refusal;
 use crate::cluster::forwarding::Controllers;
 use crate::cluster::in_sync_replicas;
 use crate::cluster::lifecycle::join_hook;
@@ -115,7 +116,11 @@ impl ServerTemplate {
         let (config, cluster) = (Arc::clone(&self.config), self.config.cluster.clone()?);
         Some(Box::new(move |env| ClusterMember {
             quorum: Rc::new(MetadataFetcher::new(env, &config, &cluster)),
-            join: join_hook(config, endpoints, shutdown),
+            join: remember_refusal(
+                join_hook(Arc::clone(&config), endpoints.clone(), shutdown),
+                config,
+                endpoints,
+            ),
         }))
     }
 
@@ -193,7 +198,7 @@ pub(super) async fn listen<E: Env>(
 fn controllers_of<E: Env>(broker: &Broker<E>) -> Option<Controllers<E>> {
     let cluster = broker.config.cluster.as_ref()?;
     let channel = ControllerChannel::of_broker(broker.client.env(), cluster, broker.node_id());
-    Some(Controllers::new(channel, broker.node_id()))
+    Some(Controllers::new(channel.with_cluster_id(&broker.cluster_id), broker.node_id()))
 }
 
 /// Learns which versions of forwarded requests to offer. Only shard 0 connects for that, and the others when they have a request.
@@ -220,10 +225,11 @@ fn spawn_cluster_tasks<E: Env>(broker: &Broker<E>) {
     if client.shard() == 0 {
         let (env, reader) = (client.env(), client.clone());
         // Forwarded requests may take long, so they have a connection of their own.
-        let controller = ControllerChannel::of_broker(env, cluster, node_id);
-        env.spawn(in_sync_replicas::run(client.clone(), controller, node_id));
-        let controller = ControllerChannel::of_broker(env, cluster, node_id);
-        env.spawn(offsets_topic::keep_recorded(env.clone(), move || reader.image(), controller));
+        let channel = || {
+            ControllerChannel::of_broker(env, cluster, node_id).with_cluster_id(&broker.cluster_id)
+        };
+        env.spawn(in_sync_replicas::run(client.clone(), channel(), node_id));
+        env.spawn(offsets_topic::keep_recorded(env.clone(), move || reader.image(), channel()));
     }
 }
 

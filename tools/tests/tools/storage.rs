@@ -220,6 +220,17 @@ fn recovery_makes_the_survivor_the_only_voter_and_can_be_repeated() {
 }
 
 #[test]
+fn recovery_forgets_the_addresses_of_the_other_controllers() {
+    let node = Node::with_log("addresses");
+    let other = record::RegisterController { controller_id: 2, ..Default::default() };
+    fs::write(node.log().join(SEGMENT), batch(0, &[bootstrap::records().remove(0), other.into()]))
+        .unwrap();
+    node.storage("recover-quorum --execute", 0);
+    let id = SnapshotId { end_offset: 1_000_000_002, epoch: 1_000_003 };
+    assert!(read_snapshot(&node.log().join(id.file_name())).image.cluster.controllers.is_empty());
+}
+
+#[test]
 fn recovery_uses_what_precedes_damage_and_refuses_an_empty_log() {
     let node = Node::with_log("damage");
     let mut bytes = fs::read(node.log().join(SEGMENT)).unwrap();

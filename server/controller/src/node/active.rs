@@ -44,6 +44,10 @@ impl Node {
         if self.active.is_some() || leading != Some(applied.epoch) {
             return;
         }
+        if let Some(problem) = self.format.problem.clone().filter(|_| !self.applied.is_loaded()) {
+            return self.fail(problem);
+        }
+        self.current_at = 0;
         tracing::info!("becoming the active controller at epoch {}", applied.epoch);
         let (settings, now) = (&self.settings, self.now());
         let mut controller = Controller::of_cluster(
@@ -96,9 +100,25 @@ impl Node {
         self.call(call.into_call());
     }
 
-    /// Decides a call and proposes its records. `None` if this is not the active controller.
+    /// Decides a call and proposes its records. `None` if this is not the active controller, or the call has to be repeated later.
     pub fn call(&mut self, call: ControllerCall) -> Option<(ControllerReply, Written)> {
         let is_active = self.is_active();
+        match &call {
+            ControllerCall::JoinBroker(_) if self.holds_registrations() => {
+                self.complain(
+                    "new brokers wait until those from before the recovery or the move of this controller have sent a heartbeat, or \
+                     their sessions have expired"
+                        .to_owned(),
+                );
+                return None;
+            }
+            ControllerCall::BrokerHeartbeat(heartbeat) => {
+                let registered = self.applied.image.cluster.broker(heartbeat.broker_id);
+                let own = registered.filter(|it| is_active && it.epoch == heartbeat.broker_epoch);
+                self.heard_brokers.extend(own.map(|broker| broker.id));
+            }
+            _ => {}
+        }
         let active = self.active.as_mut().filter(|_| is_active)?;
         active.controller.set_time(self.clock.monotonic);
         active.controller.share_image(&self.applied.image);
@@ -149,8 +169,9 @@ impl Node {
             id != self.key.id
                 && self.live_peers().filter(|it| it.status.key().id == id).count() == 1
         };
-        let peers =
-            self.live_peers().filter(|it| it.status.is_member && is_sole_user(it.status.key().id));
+        let peers = self
+            .live_peers()
+            .filter(|it| self.is_fellow(&it.status) && is_sole_user(it.status.key().id));
         let all = peers.map(|peer| &peer.status.registration).chain([&self.registration]);
         let new = all.filter(|it| {
             known.get(&it.controller_id).is_none_or(|old| old.incarnation_id != it.incarnation_id)

@@ -10,7 +10,7 @@ use millrace_engine::metadata::snapshot;
 use millrace_formats::record::control::{ControlRecord, Voter};
 use millrace_formats::types::{LeaderEpoch, Nanos, NodeId, Offset, Uuid};
 
-use super::Node;
+use super::{Node, WAITING_LOG_DELAY_MS};
 use crate::Address;
 use crate::applied::Applied;
 use crate::batch::Batch;
@@ -27,14 +27,16 @@ const RESIGNATION_MS: u64 = 2_000;
 /// How far an adopted log jumps ahead. A node of Kafka ignores all changes of the voters before the end of its own log, even in a snapshot
 /// that replaces it, and that log may end with records that were never committed.
 const ADOPTION_GAP: i64 = 1_000_000;
-/// How long a node waits for the others before it logs that.
-const WAITING_LOG_DELAY_MS: u64 = 3_000;
+/// How long a broker that has metadata of this cluster keeps empty nodes from founding it again.
+const READER_MS: u64 = 10_000;
 
 /// What an outsider knows on its way into a generation.
 #[derive(Debug, Default)]
 pub struct Search {
     /// A node that has seen its cluster never begins another one.
     pub has_seen_quorum: bool,
+    /// When a node last fetched that has records of this cluster's log.
+    pub reader_seen: Option<Nanos>,
     pub circle: Vec<CircleNode>,
     pub is_ready: bool,
     /// The number of disk jobs after which the nonce is durable, and after which the node is a member.
@@ -60,12 +62,13 @@ impl Node {
         let before =
             (std::mem::take(&mut self.search.circle), std::mem::take(&mut self.search.is_ready));
         let waiting = match self.search.has_seen_quorum {
-            true => Err("the other controllers have a cluster, and its leader has not admitted this node yet".to_owned()),
+            true => Err("the other controllers have a cluster, and no leader has admitted this node yet: if it had a metadata log, \
+                         check that its volume is mounted".to_owned()),
             false if self.is_only_voter() => return self.adopt_when_due(),
             false => {
- self.search.alone_since = None;
- self.agree()
-}
+                self.search.alone_since = None;
+                self.agree()
+            }
         };
         if let Err(reason) = waiting
             && self.kraft.leader_id().is_none()
@@ -80,7 +83,13 @@ impl Node {
         }
     }
 
-    fn is_only_voter(&self) -> bool {
+    /// Whether there is evidence that the cluster has existed.
+    pub(super) fn knows_of_data(&self) -> bool {
+        self.has_partitions
+            || self.search.reader_seen.is_some_and(|at| self.now().ms_since(at) < READER_MS)
+    }
+
+    pub(super) fn is_only_voter(&self) -> bool {
         match &*self.last_voters() {
             _ if self.log.borrow().end().offset == 0 => false,
             [] => self.kraft.state.static_voters == [self.key.id],
@@ -96,7 +105,8 @@ impl Node {
         let since = *self.search.alone_since.get_or_insert(self.now());
         let has_resigned =
             self.kraft.leader_id().is_none() || self.now().ms_since(since) >= RESIGNATION_MS;
-        if self.ticks >= LISTEN_TICKS && has_resigned && self.jobs.is_idle() {
+        let has_listened = self.ticks >= LISTEN_TICKS && self.has_asked_everywhere();
+        if has_listened && has_resigned && self.jobs.is_idle() {
             self.adopt(0);
         }
     }
@@ -179,6 +189,11 @@ impl Node {
     }
 
     fn agree(&mut self) -> Result<(), String> {
+        if let Some(problem) = &self.format.problem
+            && self.log.borrow().end().offset == 0
+        {
+            return Err(problem.clone());
+        }
         let others = self.survey()?;
         // Each node that an alias or a load balancer leads to would begin a cluster, and so would the only listed one with a new disk.
         if others.is_empty()
@@ -191,9 +206,7 @@ impl Node {
         }
         let mut keys: Vec<_> = others.iter().map(PeerStatus::key).chain([self.key]).collect();
         keys.sort_unstable_by_key(|key| key.id);
-        let circle =
-            keys.iter().map(|key| CircleNode { node_id: key.id, directory_id: key.directory_id });
-        self.search.circle = circle.collect();
+        self.search.circle = keys.into_iter().map(CircleNode::from).collect();
         if let Some(other) = others.iter().find(|other| other.circle != self.search.circle) {
             let ids =
                 |circle: &[CircleNode]| circle.iter().map(|it| it.node_id).collect::<Vec<_>>();
@@ -215,9 +228,9 @@ impl Node {
         }
         let end = self.log.borrow().end();
         let is_new = end.offset == 0 && others.iter().all(|other| other.log_end == 0);
-        if is_new && (self.has_partitions || others.iter().any(|other| other.has_partitions)) {
-            return Err("no controller has a metadata log, but the log directories have partitions, which a new cluster would not know: \
-                        restore __cluster_metadata-0 on one node, or empty all log directories".to_owned());
+        if is_new && (self.knows_of_data() || others.iter().any(|other| other.has_partitions)) {
+            return Err("no controller has a metadata log, but log directories or running brokers have data that a new cluster would not \
+                        know: mount the volumes of the controllers, or restore __cluster_metadata-0 on one node".to_owned());
         }
         if others.iter().map(|it| it.log_end).fold(end.offset, Offset::max) < self.state.known_end {
             return Err(

@@ -90,38 +90,23 @@ impl Node {
             }
             return self.consider_generation();
         }
-        let own = &self.state.generation;
-        if other.generation == *own {
-            if let Some(retirement) = other.retirement.as_ref().filter(|_| !other.is_member) {
-                self.follow_retirement(retirement.into());
-            }
-        } else if other.is_member && other.generation.epoch > own.epoch {
-            self.fail(format!(
-                "controller {} has a later history of this cluster's metadata, which began at epoch {} when the quorum was recovered or \
-                 taken over from Kafka: move __cluster_metadata-0 out of {} and start again, and this node joins it",
-                other.key().id,
-                other.generation.epoch,
-                self.settings.dir.display()
-            ));
-        } else if other.is_member {
-            self.complain(format!(
-                "controller {} has the id of this cluster, but another history of its metadata, and is ignored: stop the controllers \
-                 of the wrong history, and start them without their __cluster_metadata-0",
-                other.key().id
-            ));
+        let has_retired = other.generation == self.state.generation && !other.is_member;
+        if let Some(retirement) = other.retirement.as_ref().filter(|_| has_retired) {
+            self.follow_retirement(retirement.into());
         }
     }
 
     pub(super) fn on_other_cluster(&mut self, address: &Address, theirs: &str, is_running: bool) {
         let problem = format!(
             "this controller belongs to cluster {}, but controller {address} to cluster {theirs}: correct the cluster id or the addresses \
-             of the controllers, or use empty directories",
+             of the controllers",
             self.cluster_id().unwrap_or_default()
         );
-        if is_running && self.consensus.is_none() {
-            self.fail(problem)
-        } else {
-            self.complain(problem)
+        // Another cluster may have got the address of a former controller.
+        if is_running && self.consensus.is_none() && !self.has_cluster() {
+            self.fail(problem);
+        } else if self.consensus.is_none() || self.is_listed(address) {
+            self.complain(problem);
         }
     }
 
@@ -207,8 +192,9 @@ impl Node {
         tracing::info!(%cluster_id, leader = leader.key().id, "joining the quorum of the controllers");
         if self.applied.is_loaded() {
             // The leader has to authenticate before it can send its snapshot.
+            let (topics, cluster) = Default::default();
             self.first_image =
-                Arc::new(MetadataImage { topics: Arc::default(), ..(*self.applied.image).clone() });
+                Arc::new(MetadataImage { topics, cluster, ..(*self.applied.image).clone() });
         }
         self.enter(cluster_id, leader.generation.clone());
         self.loaded_at = admitted_at;

@@ -314,7 +314,7 @@ impl Node {
                 it.epoch <= diverging.epoch && it.next_offset <= diverging.end_offset
             });
             if kept.index < self.applied.position.index || kept == self.log.borrow().end() {
-                return self.fail("Kafka's controllers lack metadata that were committed, so they were formatted or restored: stop them".to_owned());
+                return self.fail("Kafka's controllers lack metadata that were committed, so they were formatted or restored: stop them, and keep this log".to_owned());
             }
             self.log.borrow_mut().truncate(kept.index);
             self.jobs.push(Job::Truncate(kept.offset));
@@ -339,6 +339,7 @@ impl Node {
             drop(log);
             if partition.high_watermark > 0 {
                 self.loaded_at = self.loaded_at.min(partition.high_watermark);
+                self.current_at = self.current_at.min(partition.high_watermark);
             }
             if !batches.is_empty() {
                 self.jobs.push(Job::Append(batches));

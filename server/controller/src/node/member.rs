@@ -2,7 +2,7 @@
 
 use millrace_formats::record::control::{ControlRecord, LeaderChange};
 
-use super::Node;
+use super::{Node, WAITING_LOG_DELAY_MS};
 use crate::applied::Applied;
 use crate::batch::Batch;
 use crate::consensus::{Ballot, Changes, Consensus, Timing};
@@ -15,8 +15,13 @@ use crate::voters::{self, PeerId};
 const COMMIT_INTERVAL_TICKS: u64 = 10;
 
 impl Node {
-    /// The log and the state are those of a member, and nothing after the start of the log has been applied.
     pub(super) fn start_consensus(&mut self) {
+        self.resume_consensus();
+        self.campaign_if_first(None);
+    }
+
+    /// The log and the state are those of a member, and nothing after the start of the log has been applied. This sends no message.
+    pub(super) fn resume_consensus(&mut self) {
         // After the state: a node that has only `meta.properties` takes no part in founding a cluster.
         self.save_identity();
         let ticks =
@@ -39,7 +44,6 @@ impl Node {
         self.search.member_jobs = Some(self.jobs.issued);
         self.note_own_vote();
         self.with_consensus(|_| ());
-        self.campaign_if_first(None);
     }
 
     /// One voter campaigns at once, so that the votes are not split. The others follow within a few ticks.
@@ -124,7 +128,8 @@ impl Node {
 
     fn send(&mut self, message: RaftMessage) {
         let (peer, now, is_snapshot) = (message.receiver(), self.now(), message.is_snapshot());
-        let link = self.address_of(peer).and_then(|address| self.links.open(&address, now));
+        let address = self.address_of(peer).filter(|address| self.may_call(address));
+        let link = address.and_then(|address| self.links.open(&address, now));
         let snapshot = self.log.borrow().snapshot().filter(|_| is_snapshot).cloned();
         let failed = match (link, snapshot) {
             (Some(link), Some(snapshot)) => {
@@ -143,7 +148,7 @@ impl Node {
             peer.responded = Some(self.clock.monotonic);
         }
         if let Some(Err(_)) = self.with_consensus(|consensus| consensus.step(from, message)) {
-            self.fail(format!(
+            self.refuse(format!(
                 "the metadata log in {} lacks records that this controller has acknowledged, so it was restored from a backup, copied \
                  or damaged: move __cluster_metadata-0 out of that directory and start again, and the node copies the log from the others",
                 self.settings.dir.display()
@@ -191,6 +196,28 @@ impl Node {
         if self.consensus.is_some() && applied > self.state.commit {
             self.state.commit = applied;
             self.save_state();
+        }
+    }
+
+    /// Logs which voters are missing for an election.
+    pub(super) fn check_majority(&mut self) {
+        if self.consensus.as_ref().is_none_or(|it| it.leader().is_some()) {
+            self.led_at = self.now();
+        }
+        if self.now().ms_since(self.led_at) < WAITING_LOG_DELAY_MS {
+            return;
+        }
+        let fellows = self.live_peers().filter(|peer| self.is_fellow(&peer.status));
+        let present: Vec<_> = fellows.map(|peer| peer.status.key()).chain([self.key]).collect();
+        let absent = self.applied.voters.iter().filter(|voter| !present.contains(&voter.key));
+        let absent: Vec<_> = absent.map(|voter| voter.key.id).collect();
+        let count = self.applied.voters.len();
+        if count > 0 && 2 * absent.len() >= count {
+            self.complain(format!(
+                "the quorum of the controllers has no leader, because the voters {absent:?} of {count} are unreachable or lack their \
+                 metadata log: start them with their volumes mounted; only if these are lost for good, see `millrace-tools storage \
+                 recover-quorum`"
+            ));
         }
     }
 

@@ -1,7 +1,8 @@
 //! A controller as a state machine without I/O. It issues jobs for its disk and messages for its links.
 //!
 //! A node is either a **member** of a generation, whose log the consensus protocol replicates, or an **outsider**. An outsider looks for
-//! its cluster ([`joining`], [`founding`]), and meanwhile follows Kafka's controllers if there are any ([`kraft`]).
+//! its cluster ([`joining`], [`founding`]), and meanwhile follows Kafka's controllers if there are any ([`kraft`]). [`trust`] decides
+//! whom it calls and believes.
 
 mod active;
 mod founding;
@@ -14,6 +15,7 @@ mod retirement;
 mod serving;
 mod snapshots;
 mod take_over;
+mod trust;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,7 +31,7 @@ use millrace_engine::metadata::image_builder::ImageBuilder;
 use millrace_engine::metadata::record::RegisterController;
 use millrace_formats::record::control::{ControlRecord, VoterKey};
 use millrace_formats::splitmix::SplitMix64;
-use millrace_formats::types::{Clock, LeaderEpoch, Nanos, NodeId, Offset};
+use millrace_formats::types::{Clock, LeaderEpoch, Nanos, NodeId, Offset, Uuid};
 
 use self::active::Active;
 pub use self::active::Written;
@@ -50,6 +52,8 @@ use crate::{Address, QuorumSettings, QuorumStatus, Role};
 
 /// How often the same complaint is logged.
 const COMPLAINT_INTERVAL_TICKS: u64 = 300;
+/// How long a node waits for the others before it logs that.
+const WAITING_LOG_DELAY_MS: u64 = 3_000;
 
 /// Changes whenever a task that waits for the node may continue.
 pub type Progress = (u64, Offset, Offset, Option<NodeId>, [bool; 3]);
@@ -74,11 +78,17 @@ pub struct Node {
     applied: Applied,
     /// The high watermark when the node found its quorum. Before it, the metadata may lack ACLs.
     loaded_at: Offset,
+    /// The lowest end that a leader's log had while this process ran.
+    current_at: Offset,
     pub jobs: JobQueue,
     /// The ticks for which jobs have waited without one completing.
     stalled_ticks: u64,
     pub links: Links,
     peers: BTreeMap<PeerId, Peer>,
+    /// The processes of other generations that have called lately.
+    other_histories: BTreeSet<Uuid>,
+    /// The registered brokers that have sent this process a heartbeat.
+    heard_brokers: BTreeSet<NodeId>,
     /// `None` in an outsider.
     consensus: Option<Consensus>,
     active: Option<Active>,
@@ -89,13 +99,17 @@ pub struct Node {
     elections: u64,
     last_leader: Option<(LeaderEpoch, NodeId)>,
     lost_leader: Option<NodeId>,
+    /// When the node last knew a leader, or else started.
+    led_at: Nanos,
     complaints: BTreeSet<String>,
+    refused_at: Option<Nanos>,
     pub failure: Option<String>,
 }
 
 impl Node {
     pub fn new(settings: Rc<QuorumSettings>, stored: Stored, clock: Clock, seed: u64) -> Self {
-        let Stored { meta, state, kraft, log, applied, format, has_partitions } = stored;
+        let Stored { meta, state, kraft, log, applied, format, has_partitions, is_restored } =
+            stored;
         let mut random = SplitMix64::new(seed);
         let registration = RegisterController {
             controller_id: settings.node_id,
@@ -121,6 +135,7 @@ impl Node {
             meta,
             identity_jobs: is_identified.then_some(0),
             loaded_at: if state.is_member { state.known_end } else { Offset::MAX },
+            current_at: Offset::MAX,
             state,
             kraft: KraftFollower::new(kraft, log.end().epoch),
             log: Rc::new(RefCell::new(log)),
@@ -129,6 +144,8 @@ impl Node {
             stalled_ticks: 0,
             links: Links::default(),
             peers: BTreeMap::new(),
+            other_histories: BTreeSet::new(),
+            heard_brokers: BTreeSet::new(),
             consensus: None,
             active: None,
             search: founding::Search::default(),
@@ -137,7 +154,9 @@ impl Node {
             elections: 0,
             last_leader: None,
             lost_leader: None,
+            led_at: clock.monotonic,
             complaints: BTreeSet::new(),
+            refused_at: None,
             failure: applicable
                 .err()
                 .map(|error| format!("the first records of the cluster are invalid: {error}")),
@@ -145,8 +164,10 @@ impl Node {
         };
         node.resume_retirement();
         if node.state.is_member {
-            node.start_consensus();
+            node.resume_consensus();
         }
+        node.leave_original_behind(is_restored);
+        node.campaign_if_first(None);
         node
     }
 
@@ -164,6 +185,7 @@ impl Node {
         }
         if self.ticks.is_multiple_of(COMPLAINT_INTERVAL_TICKS) {
             self.complaints.clear();
+            self.other_histories.clear();
         }
         self.poll_addresses();
         self.forget_silent_peers();
@@ -171,6 +193,7 @@ impl Node {
         self.tick_active();
         self.watch_disk();
         self.check_own_place();
+        self.check_majority();
         self.save_commit();
         self.consider_generation();
         self.ticks += 1;
@@ -304,6 +327,8 @@ impl Node {
         let is_identified = self.identity_jobs.is_some_and(|jobs| jobs <= self.jobs.completed);
         let others =
             self.applied.voters.iter().filter(|it| self.active.is_some() && it.key != self.key);
+        let offset = self.applied.position.offset;
+        let is_loaded = self.applied.is_loaded() && offset >= self.loaded_at;
         QuorumStatus {
             cluster_id: self
                 .cluster_id()
@@ -311,17 +336,18 @@ impl Node {
                 .map(str::to_owned),
             role: self.role(),
             is_active: self.is_active(),
-            is_loaded: self.applied.is_loaded() && self.applied.position.offset >= self.loaded_at,
+            is_loaded,
+            is_current: is_loaded && offset >= self.current_at,
             is_dependable: !self.is_stalled() && !self.is_vote_missing(),
             leader_id,
             epoch,
-            high_watermark: self.applied.position.offset,
+            high_watermark: offset,
             log_end: self.log.borrow().end().offset,
             voters: self.applied.voters.to_vec(),
             unreachable_voters: others.filter(|voter| !self.is_following(voter.key.into())).count(),
             elections: self.elections,
             lost_leader: self.lost_leader,
-            failure: self.failure.clone(),
+            failure: self.reported_failure(),
         }
     }
 

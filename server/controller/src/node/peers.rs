@@ -12,7 +12,7 @@ use crate::links::Found;
 use crate::peer_protocol::{PeerRequest, PeerResponse, PeerStatus, encode};
 use crate::voters::{self, PeerId};
 
-const PEERS_MAX: usize = 128;
+pub(super) const PEERS_MAX: usize = 128;
 /// The largest description of a node that is kept. Bytes.
 const REGISTRATION_BYTES_MAX: usize = 2048;
 const FORGET_MS: u64 = 60_000;
@@ -136,6 +136,7 @@ impl Node {
                 self.settings.listener(),
             ));
         }
+        addresses.retain(|address| self.may_call(address));
         let own = Found::Millrace(self.id());
         for address in addresses {
             let link = self.links.open(&address, self.clock.monotonic);
@@ -167,9 +168,16 @@ impl Node {
             nonce: self.state.nonce,
             circle: self.search.circle.clone(),
             is_ready: self.search.is_ready,
-            has_partitions: self.has_partitions,
+            has_partitions: self.knows_of_data(),
             // Only what is durable here may be repeated by others.
             founding: self.state.founding.clone().filter(|_| has_founding && is_durable),
+            voters: self
+                .applied
+                .voters
+                .iter()
+                .filter(|_| is_member)
+                .map(|it| it.key.into())
+                .collect(),
         }
     }
 
@@ -190,9 +198,17 @@ impl Node {
             );
         };
         let (id, is_member) = (PeerId::from(sender.key()), sender.is_member);
+        if self.has_other_history(&sender) {
+            self.on_call_of_other_history(&sender);
+            return PeerResponse {
+                sender: Some(self.own_status(false)),
+                ..PeerResponse::default()
+            };
+        }
+        let log_end = sender.log_end;
         let is_fellow = self.is_fellow(&sender);
         let mut response = match self.check_sender(&sender) {
-            Ok(true) if self.learn(sender) => self.admit(id),
+            Ok(true) if self.believes_caller(&sender) && self.learn(sender) => self.admit(id),
             Ok(_) => PeerResponse::default(),
             Err(objection) => *objection,
         };
@@ -202,6 +218,9 @@ impl Node {
         if is_fellow && response.objection.is_none() {
             request.messages.iter().for_each(|message| self.step(id, message));
             request.snapshot.iter().for_each(|part| self.on_snapshot_part(id, part));
+            if self.consensus.as_ref().and_then(Consensus::leader) == Some(id) {
+                self.current_at = self.current_at.min(log_end);
+            }
         }
         response.sender = Some(self.own_status(!is_member));
         response
@@ -262,6 +281,7 @@ impl Node {
             id,
             Peer { status: status.clone(), first_heard, heard: now, responded, confirmed },
         );
+        self.vouch_for(&status);
         self.meet(&status);
         true
     }
@@ -276,6 +296,9 @@ impl Node {
         let Some(sender) = response.sender.as_ref().filter(|it| it.key() == self.key) else {
             return Ok(());
         };
+        if self.has_other_history(sender) {
+            return Ok(());
+        }
         if sender.process() != self.registration.incarnation_id && !response.is_final {
             return Err("a copy of this node's directory runs there".to_owned());
         }
@@ -307,8 +330,16 @@ impl Node {
                 sender.is_member,
             );
         }
+        if self.has_other_history(&sender) {
+            return self.on_answer_of_other_history(address, &sender);
+        }
+        if self.would_replace(address, &sender) {
+            return self.refuse_to_replace(address);
+        }
         match response.objection {
-            Some(objection) if response.is_final => return self.fail(objection.to_string()),
+            Some(objection) if response.is_final && self.obeys(&sender) => {
+                return self.refuse(objection.to_string());
+            }
             Some(objection) => self.complain(format!("controller {address}: {objection}")),
             None => {}
         }

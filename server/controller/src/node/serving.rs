@@ -102,6 +102,9 @@ impl Node {
         {
             return failed(ErrorCode::InvalidRequest);
         }
+        if wanted.fetch_offset > 0 && request.cluster_id.is_some() && self.cluster_id().is_some() {
+            self.search.reader_seen = Some(self.now());
+        }
         let (leader, committed) =
             (self.named_leader(listener, wanted.fetch_offset), self.applied.position);
         let mut partition = FetchResponsePartition {

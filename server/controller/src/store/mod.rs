@@ -15,6 +15,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use millrace_engine::boot::refused_node::{self, REFUSAL_FILE};
 use millrace_engine::io::{Env, File, OpenMode};
 use millrace_engine::log::file_names::{FileKind, FileState, LogFileName};
 use millrace_engine::log::meta_properties::META_PROPERTIES;
@@ -22,7 +23,7 @@ use millrace_engine::metadata::quorum_state::QUORUM_STATE;
 use millrace_engine::metadata::snapshot::SnapshotId;
 use millrace_engine::metadata::snapshot_schedule::{SnapshotFile, SnapshotSettings};
 use millrace_engine::storage::is_full;
-use millrace_formats::types::Offset;
+use millrace_formats::types::{NodeId, Offset};
 
 pub use self::open::{Format, OpenError, SNAPSHOT_BYTES_MAX, Stored, belongs_to_quorum, open};
 use self::segments::Segments;
@@ -37,6 +38,8 @@ pub enum Job {
     /// Writes `meta.properties`.
     Identity(String),
     State(Box<NodeState>),
+    /// Prevents the next start with this node id, for this reason. It changes nothing else.
+    Refusal(NodeId, String),
     /// Writes `quorum-state`.
     KraftState(String),
     /// Appends batches, after removing those from the first one's offset on.
@@ -104,7 +107,7 @@ impl<E: Env> Store<E> {
     }
 
     pub async fn run(&mut self, job: &Job) -> io::Result<()> {
-        if !self.is_prepared {
+        if !self.is_prepared && !matches!(job, Job::Refusal(..)) {
             self.prepare().await?;
             self.is_prepared = true;
         }
@@ -116,6 +119,9 @@ impl<E: Env> Store<E> {
             Job::State(state) => {
                 self.state = NodeState { base: self.state.base.clone(), ..(**state).clone() };
                 self.state_file.write(&self.state).await
+            }
+            Job::Refusal(node_id, reason) => {
+                refused_node::record(&self.env, &self.dir, *node_id, reason).await
             }
             Job::KraftState(text) => {
                 let path = self.dir.join(QUORUM_STATE);
@@ -140,8 +146,9 @@ impl<E: Env> Store<E> {
         for entry in self.env.list_dir(&self.dir).await? {
             let is_derived = LogFileName::parse(&entry.name)
                 .is_some_and(|it| it.kind != FileKind::Log || it.state != FileState::Live);
-            if is_derived || entry.name == "leader-epoch-checkpoint" || entry.name.ends_with(".tmp")
-            {
+            // The refusal was for another node id.
+            let is_outdated = ["leader-epoch-checkpoint", REFUSAL_FILE].contains(&&*entry.name);
+            if is_derived || is_outdated || entry.name.ends_with(".tmp") {
                 self.env.remove_file(&entry.path).await?;
             }
         }

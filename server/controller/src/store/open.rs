@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use millrace_engine::boot::METADATA_DIR;
+use millrace_engine::boot::{METADATA_DIR, refused_node};
 use millrace_engine::inject_fault;
 use millrace_engine::io::{DirEntry, Env};
 use millrace_engine::log::clean_shutdown::CLEAN_SHUTDOWN;
@@ -51,7 +51,7 @@ pub enum OpenError {
         configured: NodeId,
     },
     /// The directory belongs to another cluster.
-    #[error("{} belongs to cluster {found}, but the configured cluster id is {configured}: correct the id, or use an empty directory", path.display())]
+    #[error("{} belongs to cluster {found}, but the configured cluster id is {configured}: correct the id, or use another directory", path.display())]
     OtherCluster {
         /// The directory.
         path: PathBuf,
@@ -62,8 +62,9 @@ pub enum OpenError {
     },
     /// The log is incomplete or corrupt.
     #[error(
-        "the metadata log in {} cannot be used: {reason}. If a majority of the other controllers is running, move this directory out of \
-         its log directory and start again: the node then copies the log from them. Otherwise see `millrace-tools storage recover-quorum`",
+        "the metadata log in {} cannot be used: {reason}. Start the other controllers. When they have a leader, move this directory out of \
+         its log directory and start again: the node then copies the log from them. Only if a majority is lost for good, keep it and \
+         see `millrace-tools storage recover-quorum`",
         path.display()
     )]
     Damaged {
@@ -72,8 +73,11 @@ pub enum OpenError {
         /// What is wrong.
         reason: String,
     },
-    /// `meta.properties` or a file of `storage format` is malformed.
-    #[error("cannot use {}: {reason}: restore the file, or format an empty directory", path.display())]
+    /// Other controllers have refused this node before.
+    #[error("{0}")]
+    Refused(String),
+    /// `meta.properties` is malformed.
+    #[error("cannot use {}: {reason}: correct or restore the file", path.display())]
     Malformed {
         /// The file.
         path: PathBuf,
@@ -108,6 +112,8 @@ pub struct Format {
     pub voters: Vec<Voter>,
     /// The first records of a new cluster.
     pub records: Vec<MetadataRecord>,
+    /// Why no cluster can begin with these. A node that has a log, or joins a cluster, does not need them.
+    pub problem: Option<String>,
 }
 
 /// What a directory contains.
@@ -121,6 +127,8 @@ pub struct Stored {
     pub applied: Applied,
     pub format: Format,
     pub has_partitions: bool,
+    /// Whether the log comes from a backup, which has neither kind of state file.
+    pub is_restored: bool,
 }
 
 /// Whether a controller of a quorum has the log in this directory. This blocks.
@@ -144,6 +152,9 @@ pub async fn open<E: Env>(
     let opener = Opener { env, settings, dir: settings.dir.join(METADATA_DIR) };
     let dir = &opener.dir;
     let meta = opener.read_meta().await?;
+    if let Some(message) = or_default(refused_node::find(env, dir, settings.node_id).await, dir)? {
+        return Err(OpenError::Refused(message));
+    }
     let kraft = opener.read(&dir.join(QUORUM_STATE), SMALL_FILE_BYTES_MAX).await?;
     let path = dir.join(STATE_FILE);
     let bytes = opener.read(&path, state_file::FILE_BYTES).await?;
@@ -156,6 +167,7 @@ pub async fn open<E: Env>(
     let is_ours = found.is_some();
     let state_file = StateFile::new(env.clone(), path, bytes.as_deref().filter(|_| is_ours));
     let state = opener.identify(found.unwrap_or_default(), meta.as_ref(), kraft.is_some())?;
+    let is_stateless = kraft.is_none() && !state.is_member && state.retirement.is_none();
     let kraft = kraft.as_deref().map(QuorumState::parse).transpose();
     let kraft = kraft.map_err(|error| opener.damaged(error.to_string()))?.unwrap_or_default();
     if !is_ours && kraft.static_voters == [settings.node_id] {
@@ -185,7 +197,8 @@ pub async fn open<E: Env>(
         is_prepared: false,
     };
     let state = NodeState { has_void_segments: false, ..state };
-    Ok((store, Stored { meta, state, kraft, log, applied, format, has_partitions }))
+    let is_restored = is_stateless && log.end().offset > 0;
+    Ok((store, Stored { meta, state, kraft, log, applied, format, has_partitions, is_restored }))
 }
 
 /// Treats a missing file or directory as empty.
@@ -331,10 +344,18 @@ impl<E: Env> Opener<'_, E> {
         let id = SnapshotId::BOOTSTRAP;
         for path in [self.settings.dir.join(BOOTSTRAP_FILE), self.dir.join(id.file_name())] {
             let Some(bytes) = self.read(&path, SMALL_FILE_BYTES_MAX).await? else { continue };
-            let read = snapshot::read(id, &bytes);
-            let read =
-                read.map_err(|error| OpenError::Malformed { path, reason: error.to_string() })?;
             format.is_formatted = true;
+            let read = match snapshot::read(id, &bytes) {
+                Ok(read) => read,
+                Err(error) => {
+                    format.problem = Some(format!(
+                        "no new cluster can begin with {}: {error}; start the other controllers if the cluster exists, and otherwise \
+                         format this directory again",
+                        path.display()
+                    ));
+                    continue;
+                }
+            };
             format.voters.extend(read.voters);
             if read.image.features.level(METADATA_VERSION) > 0 {
                 format.records = read.image.to_records();

@@ -28,7 +28,7 @@ use millrace_protocol::messages::{FetchRequest, FetchSnapshotRequest};
 use crate::cluster::{LISTENER, Ledger};
 use crate::network::{Port, Stream, sleep};
 
-const BROKER: NodeId = 100;
+pub const BROKER: NodeId = 100;
 const TIMEOUT_MS: u64 = 1_500;
 /// Small, so that snapshots come in parts.
 const FETCH_BYTES: i32 = 2_048;
@@ -72,27 +72,7 @@ impl Client {
     }
 
     async fn register(&mut self) {
-        let endpoint = Endpoint {
-            name: "PLAINTEXT".into(),
-            host: "broker".into(),
-            port: 9092,
-            security_protocol: 0,
-        };
-        let registration = BrokerRegistration {
-            broker_id: BROKER,
-            incarnation_id: Uuid(1 << 100),
-            endpoints: vec![endpoint],
-            features: feature_ranges().into_iter().chain([(KRAFT_VERSION, 0, 1).into()]).collect(),
-            rack: None,
-            log_dirs: vec![Uuid(1 << 101)],
-            moved_partitions: Vec::new(),
-        };
-        let join = JoinBroker {
-            registration,
-            previous_broker_epoch: -1,
-            flushed_broker_epoch: None,
-            is_migrating_zk_broker: false,
-        };
+        let join = join_request(BROKER);
         // A repeated registration that arrives late changes the epoch.
         loop {
             let broker_epoch =
@@ -194,6 +174,31 @@ impl Client {
 
 fn reply(id: NodeId, epoch: LeaderEpoch, fetched: FetchedMetadata) -> ObserverReply {
     ObserverReply { leader: QuorumLeader { id: (id >= 0).then_some(id), epoch }, fetched }
+}
+
+pub fn join_request(broker_id: NodeId) -> JoinBroker {
+    let endpoint = Endpoint {
+        name: "PLAINTEXT".into(),
+        host: "broker".into(),
+        port: 9092,
+        security_protocol: 0,
+    };
+    let registration = BrokerRegistration {
+        broker_id,
+        incarnation_id: Uuid(1 << 100),
+        endpoints: vec![endpoint],
+        features: feature_ranges().into_iter().chain([(KRAFT_VERSION, 0, 1).into()]).collect(),
+        rack: None,
+        log_dirs: vec![Uuid(1 << 101 | u128::from(broker_id.cast_unsigned()))],
+        moved_partitions: Vec::new(),
+    };
+
+    JoinBroker {
+        registration,
+        previous_broker_epoch: -1,
+        flushed_broker_epoch: None,
+        is_migrating_zk_broker: false,
+    }
 }
 
 pub fn new_topic(name: String) -> CreateTopics {

@@ -41,6 +41,8 @@ pub struct Ledger {
     /// The topics whose creation was acknowledged.
     pub topics: Vec<String>,
     pub stops_writing: bool,
+    /// The machines that may belong to another cluster. Clients do not know them.
+    strangers: BTreeSet<NodeId>,
     pub broker_image: Arc<MetadataImage>,
     pub broker_snapshots: u64,
     history: Vec<String>,
@@ -141,6 +143,18 @@ pub struct Machine {
     pub is_paused: bool,
 }
 
+impl Machine {
+    fn new(sim: Sim, settings: QuorumSettings) -> Self {
+        Self { sim, settings, is_started: false, is_paused: false }
+    }
+}
+
+fn new_sim(seed: u64, host: NodeId, now: Nanos) -> Sim {
+    let sim = Sim::new(seed << 8 | u64::from(host.cast_unsigned()));
+    sim.suspend_until(now);
+    sim
+}
+
 pub struct Cluster {
     seed: u64,
     pub now: Nanos,
@@ -153,19 +167,18 @@ pub struct Cluster {
 impl Cluster {
     /// Machines with the numbers from 1 on, whose controllers are not started yet, and running clients.
     pub fn new(seed: u64, settings: impl IntoIterator<Item = QuorumSettings>) -> Self {
-        let sim = |host: NodeId| {
-            let sim = Sim::new(seed << 8 | u64::from(host.cast_unsigned()));
-            sim.suspend_until(START);
-            sim
-        };
-        let machine = |(host, settings)| {
-            (host, Machine { sim: sim(host), settings, is_started: false, is_paused: false })
-        };
+        let sim = |host| new_sim(seed, host, START);
+        let machine = |(host, settings)| (host, Machine::new(sim(host), settings));
         let machines: BTreeMap<_, _> = (1..).zip(settings).map(machine).collect();
         let (clients, network, ledger) = (sim(CLIENTS), Rc::default(), Rc::default());
         let port = Port { network: Rc::clone(&network), env: clients.env(0), host: CLIENTS };
         clients::spawn(&port, machines.keys().copied().collect(), &ledger);
         Self { seed, now: START, machines, clients, network, ledger }
+    }
+
+    pub fn add_stranger(&mut self, host: NodeId, settings: QuorumSettings) {
+        self.machines.insert(host, Machine::new(new_sim(self.seed, host, self.now), settings));
+        self.ledger.borrow_mut().strangers.insert(host);
     }
 
     pub fn hosts(&self) -> Vec<NodeId> {
@@ -415,7 +428,9 @@ async fn watch(host: NodeId, process: &Process, ledger: &RefCell<Ledger>) -> Str
             let offsets = status.high_watermark..status.log_end;
             ledger.note(process.env.now(), &format!("    {host}: {text}, {offsets:?}"));
         }
-        ledger.check(&seen, &status);
+        if !ledger.strangers.contains(&host) {
+            ledger.check(&seen, &status);
+        }
         if let Some(failure) = status.failure {
             return failure;
         }

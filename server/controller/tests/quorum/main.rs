@@ -2,6 +2,7 @@
 
 mod clients;
 mod cluster;
+mod copies;
 mod kafka;
 mod known_bugs;
 mod migration;

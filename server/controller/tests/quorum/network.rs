@@ -56,6 +56,8 @@ pub struct Network {
     pub cuts: RefCell<BTreeSet<(NodeId, NodeId)>>,
     /// Machines without power, which do not even refuse connections.
     pub dark: RefCell<BTreeSet<NodeId>>,
+    /// The machines that have tried to connect, each with its target.
+    pub calls: RefCell<BTreeSet<(NodeId, NodeId)>>,
     pub kafka: RefCell<Option<KafkaLeader>>,
     /// A machine whose link is slow, and the bytes per millisecond that it receives.
     pub slow: Cell<Option<(NodeId, usize)>>,
@@ -95,6 +97,7 @@ impl Port {
 
     /// Connects to a controller of millrace.
     pub async fn open(&self, peer: NodeId, timeout_ms: u64) -> Result<Stream, String> {
+        self.network.calls.borrow_mut().insert((self.host, peer));
         let handshake = async {
             self.network.carry(&self.env, self.host, peer).await;
             self.network.carry(&self.env, peer, self.host).await;

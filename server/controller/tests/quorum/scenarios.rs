@@ -1,6 +1,9 @@
 //! Mistakes of operators, and single failures.
 
+use std::path::Path;
+
 use millrace_controller::{QuorumSettings, Role};
+use millrace_engine::boot::refused_node::REFUSAL_FILE;
 use millrace_engine::io::sim::{Fault, FaultRule, OpKind};
 use millrace_engine::metadata::controller::acls::CreateAcls;
 use millrace_engine::metadata::record::AccessControlEntry;
@@ -71,9 +74,10 @@ fn a_second_node_with_the_id_of_a_running_voter_stops() {
     let (mut cluster, leader) = running((1..=3).map(namesake));
     let voters = cluster.status(leader).voters;
     for id in 1..=3 {
-        let untouched = cluster.machines[&(id + 3)].sim.disk_fingerprint();
         let message = cluster.failure_of(id + 3);
-        assert_eq!(cluster.machines[&(id + 3)].sim.disk_fingerprint(), untouched);
+        let mut tree = cluster.machines[&(id + 3)].sim.copy_tree(Path::new(DIR));
+        tree.retain(|_, file| file.is_some());
+        assert!(tree.keys().eq([&Path::new(LOG_DIR).join(REFUSAL_FILE)]));
         assert!(
             message.contains(&format!("another running controller has node.id={id}")),
             "{message}"

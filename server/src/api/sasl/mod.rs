@@ -1,5 +1,6 @@
 //! Authenticates connections with SASL, and again when their sessions expire (KIP-368).
 
+mod early_logins;
 mod interruption;
 mod verifiers;
 
@@ -7,9 +8,11 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_engine::io::Env;
+use millrace_engine::metadata::MetadataImage;
 use millrace_engine::types::Nanos;
 
 pub(super) use self::interruption::interrupt;
@@ -92,6 +95,8 @@ pub(super) struct SaslSession {
     expires: Cell<Option<Nanos>>,
     /// When the last re-authentication began.
     renewed: Cell<Option<Nanos>>,
+    /// The metadata that had the SCRAM credential, if they may have been outdated.
+    early_image: RefCell<Option<Arc<MetadataImage>>>,
     /// The cause, in [`Stage::Failed`].
     failure: RefCell<String>,
 }
@@ -152,9 +157,11 @@ pub(super) fn admit<E: Env>(
     if !peer.stage.get().allows(api) {
         return Err(RequestError::Unauthenticated(api));
     }
-    let Some(expires) = peer.sasl.expires.get().filter(|_| peer.is_authenticated()) else {
+    if !peer.is_authenticated() {
         return Ok(());
-    };
+    }
+    early_logins::admit(broker, peer, api)?;
+    let Some(expires) = peer.sasl.expires.get() else { return Ok(()) };
     let now = broker.client.env().now();
     if now < expires || (api == ApiKey::SaslHandshake && peer.sasl.may_renew(now)) {
         return Ok(());
@@ -232,11 +239,14 @@ fn step<E: Env>(
             exchange.mechanism
         )));
     }
+    let is_early = matches!(exchange.mechanism, Mechanism::Scram(_))
+        && !early_logins::knows_current_users(broker);
     let (env, image) = (broker.client.env(), broker.image());
     let context = ServerContext { credentials: &image.access.credentials, now_ms: env.wall_ms() };
     let (token, user, expires_ms) = match exchange.steps.step(token, &context)? {
         Step::Done { token, user, expires_ms } => (token, user, expires_ms),
         Step::Challenge(token) => {
+            peer.sasl.early_image.replace(is_early.then(|| Arc::clone(&image)));
             peer.sasl.exchange.replace(Some(exchange));
             return Ok(Answer { token: token.into(), lifetime_ms: None });
         }

@@ -1,5 +1,6 @@
 //! SASL on the connections of a simulated broker.
 
+mod early_logins;
 mod memory;
 mod name_forms;
 

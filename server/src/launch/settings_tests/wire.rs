@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use millrace_engine::codec::{Message, Reader};
 use millrace_engine::io::network::{Network, StreamSocket};
-use millrace_engine::io::sim::SimStream;
+use millrace_engine::io::sim::{SimEnv, SimStream};
 
 use crate::api::simulated_broker::Client;
 use crate::memory_budget::{MemoryBudget, Reservation};
@@ -50,8 +50,7 @@ impl Client {
     }
 
     pub(super) async fn connect(&self) -> Wire {
-        let stream = self.broker.client.env().connect(address()).await.unwrap();
-        Wire { stream, received: BytesMut::new() }
+        Wire::connect(self.broker.client.env()).await
     }
 }
 
@@ -62,6 +61,10 @@ pub(super) struct Wire {
 }
 
 impl Wire {
+    pub(super) async fn connect(env: &SimEnv) -> Self {
+        Self { stream: env.connect(address()).await.unwrap(), received: BytesMut::new() }
+    }
+
     pub(super) async fn send(&self, bytes: impl Into<Bytes>) {
         drop(self.stream.send(vec![bytes.into()]).await);
     }

@@ -9,6 +9,7 @@ use millrace::config::initial_users;
 use millrace::config::storage::StorageConfig;
 use millrace_client::clock::unix_ms;
 use millrace_engine::boot::lock::DirLock;
+use millrace_engine::boot::refused_node::REFUSAL_FILE;
 use millrace_engine::boot::{METADATA_DIR, replace_file};
 use millrace_engine::log::meta_properties::{META_PROPERTIES, MetaProperties};
 use millrace_engine::metadata::bootstrap::{self, BOOTSTRAP_FILE};
@@ -251,7 +252,8 @@ impl FormatArgs {
 fn check_has_no_log(dir: &Path) -> Result<(), CommandError> {
     let bootstrap = SnapshotId::BOOTSTRAP.file_name();
     let mut entries = fs::read_dir(dir.join(METADATA_DIR)).into_iter().flatten().flatten();
-    if entries.any(|entry| !entry.file_name().to_string_lossy().starts_with(&bootstrap)) {
+    let is_log = |name: &str| !name.starts_with(&bootstrap) && name != REFUSAL_FILE;
+    if entries.any(|entry| is_log(&entry.file_name().to_string_lossy())) {
         return invalid(format!(
             "{} has a metadata log, but no {META_PROPERTIES}: restore that file, or empty the directory",
             dir.display()

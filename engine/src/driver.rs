@@ -89,6 +89,7 @@ impl<E: Env> Driver<E> {
             .map(|(work, all)| (work, all.of_shard(client.shard(), log_dir, peers().collect())));
         storage.share_cleaner_rate(signals.cleanings.running());
         storage.share_disk(&signals.disk_queues[log_dir], peers().count());
+        storage.show_writes(&signals.write_progress[usize::from(client.shard())]);
         let prefaulter = Prefaulter::default();
         shard.set_follower_fetches(client.signals().follower_fetches.clone());
         Self {

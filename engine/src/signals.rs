@@ -11,6 +11,7 @@ use crate::disk_health::DiskHealth;
 use crate::io::Wake;
 use crate::io::disk_turns::DiskQueues;
 use crate::io::notify::Notify;
+use crate::io::write_progress::WriteProgress;
 use crate::memory::lending::Lenders;
 use crate::quota_usage::QuotaUsage;
 use crate::shard::follower_fetches::FollowerFetches;
@@ -24,6 +25,8 @@ pub struct BrokerSignals {
     pub shutdown: ShutdownSignal,
     /// Which log directories have failed or are full.
     pub disks: DiskHealth,
+    /// By shard, the progress of its writes.
+    pub write_progress: Arc<[Arc<WriteProgress>]>,
     /// Wakes shards, and detects those that no longer respond.
     pub watchdog: Watchdog,
     /// What keeps shards from serving their partitions.
@@ -68,6 +71,7 @@ impl BrokerSignals {
             },
             cleanings: BackgroundTurns::new(shards, wakers.clone()),
             scrubs: BackgroundTurns::new(shards, wakers.clone()),
+            write_progress: (0..shards).map(|_| Arc::default()).collect(),
             disk_queues: (0..shards).map(|_| Arc::default()).collect(),
             watchdog: Watchdog {
                 pending: (0..shards).map(|_| AtomicBool::new(false)).collect(),

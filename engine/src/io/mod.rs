@@ -20,6 +20,7 @@ pub mod shortage;
 pub mod sim;
 mod task_panic;
 pub mod timers;
+pub mod write_progress;
 
 use std::future::Future;
 use std::io;

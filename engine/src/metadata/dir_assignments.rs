@@ -3,8 +3,9 @@
 //! The controllers leave the choice to the broker. It publishes its choice to its shards at once, as part of the metadata, and reports it to
 //! the controllers, whose log contains it later.
 //!
-//! The controllers elect a replica only if its directory is online. That keeps two kinds of replicas from leading. One whose records are
-//! lost has no directory of this broker until it can be copied again. One of a [refused](super::support) topic is reported as lost.
+//! The controllers elect a replica only if its directory is online. That keeps three kinds of replicas from leading. One whose records are
+//! lost has no directory of this broker until it can be copied again. One of a [refused](super::support) topic is reported as lost. So is
+//! one that is withdrawn for a while, unless it is the last in-sync replica.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,12 +33,22 @@ pub struct DirAssignments {
     moving: BTreeMap<TopicPartition, Uuid>,
     /// Replicas that were lost before the start, until the broker is registered. The first metadata may be too old to have them.
     lost: BTreeSet<TopicPartition>,
+    withdrawn: BTreeSet<Replicas>,
     /// The epoch of this process's registration, once the controllers have told it.
     broker_epoch: Option<i64>,
     /// Whether the published metadata contain that registration.
     is_registered: bool,
     /// The metadata that the shards have, with the directories that the replicas are in.
     published: Arc<MetadataImage>,
+}
+
+/// Some of the replicas of this broker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Replicas {
+    /// All in the log directory with this id.
+    InLogDir(Uuid),
+    /// The one of this partition.
+    Of(TopicPartition),
 }
 
 /// Where a replica is, if the metadata of the cluster say something else or have to be changed.
@@ -115,6 +126,23 @@ impl DirAssignments {
         let partition = self.published.topics.partition(at);
         if partition.is_some_and(|partition| !partition.replicas.contains(&self.node_id)) {
             self.preferred.insert(at, log_dir);
+        }
+    }
+
+    /// Takes replicas out of the in-sync replicas and of elections, or lets them return. `image` is that of the last update.
+    pub fn withdraw(&mut self, image: &MetadataImage, replicas: Replicas, is_withdrawn: bool) {
+        if is_withdrawn {
+            self.withdrawn.insert(replicas);
+        } else {
+            self.withdrawn.remove(&replicas);
+        }
+        for of in image.topics.iter_by_id().flat_map(PartitionOfTopic::all) {
+            let published = self.published.topics.partition(of.id());
+            if let Some(actual) = published.and_then(|it| it.directory_on(self.node_id))
+                && [Replicas::InLogDir(actual), Replicas::Of(of.id())].contains(&replicas)
+            {
+                self.assign(image, of, actual);
+            }
         }
     }
 
@@ -259,11 +287,14 @@ impl DirAssignments {
         let recorded = of.partition.directory_on(self.node_id);
         let is_refused =
             support::topic_refusal(&image.configs, &of.topic.name, self.has_store).is_some();
-        let wanted = if is_refused { DIRECTORY_LOST } else { actual };
+        let is_withdrawn = of.partition.is_in_sync_elsewhere(self.node_id)
+            && (self.withdrawn.contains(&Replicas::InLogDir(actual))
+                || self.withdrawn.contains(&Replicas::Of(of.id())));
+        let wanted = if is_refused || is_withdrawn { DIRECTORY_LOST } else { actual };
         // The report that brings a replica back elects no leader, because the controllers still judge by the earlier directory. The next does.
         let broker = image.cluster.broker(self.node_id);
         let awaits_election = of.partition.leader == NO_LEADER
-            && of.partition.isr.contains(&self.node_id)
+            && of.partition.isr.iter().chain(&of.partition.elr).any(|id| *id == self.node_id)
             && self.log_dirs.contains(wanted)
             && broker.is_some_and(|broker| broker.is_active() && broker.is_online(wanted));
         let to_report = (recorded != Some(wanted) || awaits_election).then_some(wanted);

@@ -319,3 +319,28 @@ fn a_replica_of_a_refused_topic_is_reported_as_lost_until_it_is_accepted_again()
     broker.assignments.has_store = true;
     assert_eq!(broker.apply(tiered("true")), (DIRS[1], None));
 }
+
+#[test]
+fn withdrawn_replicas_are_reported_as_lost_unless_they_are_the_last_in_sync() {
+    let mut records = topic();
+    records.extend([
+        created(0, DIRS[0], &[1, 2]),
+        created(1, DIRS[0], &[1]),
+        created(2, DIRS[1], &[1, 2]),
+    ]);
+    let first = fold(&MetadataImage::default(), records).image;
+    let mut assignments =
+        DirAssignments::new(1, log_dirs(), &first, &BTreeMap::new(), &cordoned(&[]));
+    assignments.withdraw(&first, Replicas::InLogDir(DIRS[0]), true);
+    assert_eq!(Vec::from_iter(assignments.unrecorded()), [(at(0), DIRECTORY_LOST)]);
+
+    let second = fold(&first, vec![change(0, Some([DIRECTORY_LOST, ELSEWHERE]))]);
+    let published = assignments.apply(second.clone(), &DIRS);
+    assert_eq!(dirs_of(&published.image), [DIRS[0], DIRS[0], DIRS[1]], "the shards keep it");
+    assert_eq!(assignments.unrecorded().count(), 0);
+
+    assignments.withdraw(&second.image, Replicas::InLogDir(DIRS[0]), false);
+    assignments.withdraw(&second.image, Replicas::Of(at(2)), true);
+    let expected = [(at(0), DIRS[0]), (at(2), DIRECTORY_LOST)];
+    assert_eq!(Vec::from_iter(assignments.unrecorded()), expected);
+}

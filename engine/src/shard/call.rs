@@ -31,6 +31,7 @@ use crate::group::{GroupCall, GroupReply};
 use crate::metadata::controller::call::AssignLogDir;
 use crate::metadata::controller::{ControllerCall, ControllerReply};
 use crate::metadata::delta::MetadataUpdate;
+use crate::metadata::dir_assignments::Replicas;
 use crate::metadata::log_summary::LogReport;
 use crate::metadata::observer::CommittedMetadata;
 use crate::partition::AppendError;
@@ -177,6 +178,8 @@ typed_calls! {
     GetLogDirAssignments(GetLogDirAssignments) -> Vec<AssignLogDir>,
     /// Tells shard 0 in which log directory a replica shall be created when a broker of a cluster gets it.
     PreferLogDir(PreferLogDir) -> (),
+    /// Tells shard 0 that other brokers should take over from some replicas, or that these may return.
+    WithdrawReplicas(WithdrawReplicas) -> (),
     /// Asks shard 0 for the shard that a partition moves to.
     ReserveShard(ReserveShard) -> Option<ShardId>,
     /// Hands the shard new metadata. The reply comes when the shard has applied them.
@@ -293,6 +296,15 @@ pub struct GetLogDirAssignments;
 /// Chooses the log directory of a replica that the broker does not have yet.
 #[derive(Debug)]
 pub struct PreferLogDir(pub AssignLogDir);
+
+/// Takes replicas out of service as far as other brokers have in-sync replicas, or lets them return. They keep their records.
+#[derive(Debug, Clone, Copy)]
+pub struct WithdrawReplicas {
+    /// The replicas.
+    pub replicas: Replicas,
+    /// Whether they leave.
+    pub is_withdrawn: bool,
+}
 
 /// Hands shard 0 metadata of the cluster.
 #[derive(Debug)]

@@ -484,6 +484,10 @@ impl Shard {
                 effects.push(caller.of(&call).with(self.log_dir_assignments()));
             }
             Call::PreferLogDir(call) => self.on_prefer_log_dir(caller.of(&call), &call, effects),
+            Call::WithdrawReplicas(call) => {
+                self.withdraw_replicas(call);
+                effects.push(caller.of(&call).with(()));
+            }
             Call::ApplyMetadata(call) => {
                 self.on_apply_metadata(now, caller.of(&call), call, effects)
             }

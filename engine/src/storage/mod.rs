@@ -17,7 +17,7 @@ mod tiering;
 mod transaction_indexes;
 pub mod write;
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::io;
 use std::path::Path;
 use std::rc::Rc;
@@ -41,6 +41,7 @@ use write::shared_flush::SharedFlush;
 
 use crate::io::disk_turns::DiskQueues;
 use crate::io::shortage::Shortage;
+use crate::io::write_progress::{RunningWrite, WriteKind, WriteProgress};
 use crate::io::{Env, lacks_resources};
 use crate::log::offset_checkpoint::LogOffsets;
 use crate::memory::lending::Lenders;
@@ -94,6 +95,7 @@ struct Inner<E: Env> {
     /// Followers that are behind have permits of their own, so that they cannot take all `write_permits`.
     catch_up_writes: Semaphore,
     disk_queues: RefCell<Arc<DiskQueues>>,
+    write_progress: OnceCell<Arc<WriteProgress>>,
     checkpoint_writers: CheckpointWriters,
     shared_flush: SharedFlush<E::File>,
     disk_pressure: DiskPressure,
@@ -172,6 +174,7 @@ impl<E: Env> Storage<E> {
             move_permits: Semaphore::new(1),
             cleanings: RefCell::default(),
             disk_queues: RefCell::default(),
+            write_progress: OnceCell::new(),
             has_removed_checkpoints: Cell::new(false),
             is_from_kafka: Cell::new(false),
             data_progress: Cell::new(None),
@@ -198,6 +201,15 @@ impl<E: Env> Storage<E> {
     pub(crate) fn share_disk(&self, queues: &Arc<DiskQueues>, shards: usize) {
         self.0.shared_flush.set_shards(shards);
         self.0.disk_queues.replace(Arc::clone(queues));
+    }
+
+    /// Counts writes in `progress` from now on.
+    pub(crate) fn show_writes(&self, progress: &Arc<WriteProgress>) {
+        self.0.write_progress.get_or_init(|| Arc::clone(progress));
+    }
+
+    fn begin_write(&self, kind: WriteKind) -> Option<RunningWrite<'_>> {
+        self.0.write_progress.get().map(|progress| progress.begin(kind))
     }
 
     fn env(&self) -> &E {

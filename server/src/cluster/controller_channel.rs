@@ -83,10 +83,19 @@ impl<E: Env> ControllerChannel<E> {
     /// # Errors
     /// The last [`NodeError`] when the time is up, or one that cannot be retried.
     pub async fn call<R: Request>(&self, request: &R) -> Result<R::Response, NodeError> {
+        self.call_with_limit(request, u64::MAX).await
+    }
+
+    /// Like [`Self::call`], but no attempt waits longer than `attempt_ms` for its response.
+    pub(super) async fn call_with_limit<R: Request>(
+        &self,
+        request: &R,
+        attempt_ms: u64,
+    ) -> Result<R::Response, NodeError> {
         let deadline = self.env.now().plus_ms(self.timeout_ms);
         let mut delay_ms = CONTROLLER_RETRY_MS_MIN;
         loop {
-            let error = match self.attempt(request, deadline).await {
+            let error = match self.attempt(request, deadline, attempt_ms).await {
                 Ok(response) => return Ok(response),
                 Err(error) => error,
             };
@@ -143,9 +152,10 @@ impl<E: Env> ControllerChannel<E> {
         &self,
         request: &R,
         deadline: Nanos,
+        attempt_ms: u64,
     ) -> Result<R::Response, NodeError> {
         // A connection that has taken long to open is not given up before its first request has had a chance.
-        let left_ms = deadline.ms_since(self.env.now()).max(1);
+        let left_ms = deadline.ms_since(self.env.now()).min(attempt_ms).max(1);
         let connection = self.connection(deadline).await?;
         let response = connection.call(request, left_ms.min(self.attempt.response_ms)).await;
         let error = match response {

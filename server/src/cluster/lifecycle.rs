@@ -4,40 +4,35 @@
 //! broker without heartbeats: other replicas then lead its partitions. Before a shutdown the broker asks them to move the leadership of its
 //! partitions first.
 
+mod heartbeats;
+mod replica_dirs;
+
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
 use millrace_engine::boot::cluster::{JoinCluster, JoinContext};
 use millrace_engine::io::Env;
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::controller::call::AssignLogDir;
 use millrace_engine::metadata::record::Endpoint;
-use millrace_engine::rpc::{CONTROLLER_SHARD, ShardClient};
-use millrace_engine::shard::call::{AwaitRecovery, GetLogDirAssignments};
-use millrace_engine::types::{NodeId, Offset, Uuid};
+use millrace_engine::rpc::ShardClient;
+use millrace_engine::shard::call::AwaitRecovery;
+use millrace_engine::types::{NodeId, Uuid};
 
 use super::connection::NodeErrorCause;
 use super::controlled_shutdown::ShutdownRequest;
 use super::controller_channel::ControllerChannel;
 use super::features::{supported_features, unsupported_features};
-use super::full_disk::{FullDisk, is_needed_for_uploads};
-use super::log_dir_assignments;
+use super::full_disk::FullDisk;
+use super::hanging_disk::HangingDisks;
 use super::log_reports::LogReports;
-use super::polling::next_poll;
 use crate::config::BrokerConfig;
 use crate::config::cluster::ClusterConfig;
-use crate::config::dynamic::ServerProperties;
-use crate::event::{Event, race};
-use crate::limits::{
-    HEARTBEAT_CHECK_INTERVAL_MS, REGISTRATION_RETRY_MS, STARTING_HEARTBEAT_INTERVAL_MS,
-};
+use crate::event::Event;
+use crate::limits::{REGISTRATION_RETRY_MS, STARTING_HEARTBEAT_INTERVAL_MS};
 use crate::protocol::ErrorCode;
+use crate::protocol::messages::BrokerRegistrationRequest;
 use crate::protocol::messages::broker_registration::{
     BrokerRegistrationRequestFeature, BrokerRegistrationRequestListener,
-};
-use crate::protocol::messages::{
-    BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest,
 };
 
 /// The `metadata.version` from which on registrations contain log directories: 3.7-IV2.
@@ -152,18 +147,9 @@ pub struct Member<E: Env> {
     unfenced: Event,
     full_disk: RefCell<FullDisk>,
     logs: LogReports,
-}
-
-/// What a heartbeat reports. A change is reported at once.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Status {
-    is_recovered: bool,
-    is_suspended: bool,
-    wants_shutdown: bool,
-    offline_log_dirs: Vec<Uuid>,
-    /// The offset of the metadata while a broker shuts down, which waits until the others have reported it.
-    awaited_offset: Option<Offset>,
-    logs_version: u64,
+    hanging_disks: RefCell<HangingDisks>,
+    /// The short session that the active controller has granted. Milliseconds.
+    short_session_ms: Cell<Option<u64>>,
 }
 
 impl<E: Env> Member<E> {
@@ -198,6 +184,8 @@ impl<E: Env> Member<E> {
             unfenced: Event::default(),
             full_disk: RefCell::default(),
             logs: LogReports::default(),
+            hanging_disks: RefCell::default(),
+            short_session_ms: Cell::new(None),
         }
     }
 
@@ -377,206 +365,6 @@ impl<E: Env> Member<E> {
         let mut ids: Vec<_> = indexes.filter_map(|index| log_dirs.id(index)).collect();
         ids.sort_unstable();
         ids
-    }
-
-    fn status(&self) -> Status {
-        let image = self.client.image();
-        let mut brokers = image.cluster.brokers.values();
-        let is_awaited = brokers.any(|broker| broker.in_controlled_shutdown && !broker.fenced);
-        Status {
-            awaited_offset: is_awaited.then_some(image.provenance.offset),
-            is_recovered: self.is_recovered.get(),
-            is_suspended: self.client.signals().suspension.is_active(),
-            wants_shutdown: self.shutdown.is_requested(),
-            offline_log_dirs: self.log_dirs(true),
-            logs_version: self.logs.version(),
-        }
-    }
-
-    /// Sends heartbeats until the broker shuts down.
-    async fn send_heartbeats(&self) {
-        let env = self.client.env();
-        let session_ms = self.settings.cluster.session_timeout_ms;
-        let mut last_response = env.now();
-        let mut is_expired = false;
-        while !self.client.is_stopping() {
-            let status = self.status();
-            let request = self.heartbeat(&status);
-            let interval_ms = match self.controllers.call(&request).await {
-                Ok(response) => {
-                    self.logs.on_response(request.logs, &response);
-                    last_response = env.now();
-                    is_expired = false;
-                    self.evaluate(&status, &response)
-                }
-                Err(error) => {
-                    tracing::debug!(%error, "heartbeat failed");
-                    if env.now().ms_since(last_response) >= session_ms && !is_expired {
-                        is_expired = true;
-                        tracing::warn!(%error,
-                            "no controller has answered heartbeats for broker.session.timeout.ms ({session_ms} ms): if \
-                             the quorum is available to others, they lead this broker's partitions now");
-                    }
-                    // The whole cluster may be stopping, and a container has only 10 s for that.
-                    let is_gone = matches!(
-                        error.cause,
-                        NodeErrorCause::Connect(_) | NodeErrorCause::Resolve(_)
-                    );
-                    if status.wants_shutdown && (is_expired || is_gone) {
-                        self.shutdown.finish();
-                    }
-                    Some(self.settings.cluster.heartbeat_interval_ms.min(REGISTRATION_RETRY_MS))
-                }
-            };
-            let Some(interval_ms) = interval_ms else { break };
-            self.refresh_registration().await;
-            self.await_next_heartbeat(&status, interval_ms).await;
-        }
-        self.shutdown.finish();
-        self.unfenced.raise();
-    }
-
-    fn heartbeat(&self, status: &Status) -> BrokerHeartbeatRequest {
-        let image = self.client.image();
-        let cordoned = status.is_recovered.then(|| self.cordoned_log_dirs(&image));
-        BrokerHeartbeatRequest {
-            broker_id: self.settings.node_id,
-            broker_epoch: self.client.broker_epoch(),
-            current_metadata_offset: image.provenance.offset,
-            // Without a log directory, with a full disk, or while it serves no client, others have to lead the partitions.
-            want_fence: !status.is_recovered
-                || (self.is_disk_full() || self.has_lost_log_dirs() || status.is_suspended)
-                    && !status.wants_shutdown,
-            want_shut_down: status.wants_shutdown && !self.is_fenced.get(),
-            offline_log_dirs: status.offline_log_dirs.clone(),
-            cordoned_log_dirs: cordoned,
-            reports_logs: true,
-            logs: self.logs.next(),
-        }
-    }
-
-    /// The ids of the log directories that get no new partitions.
-    fn cordoned_log_dirs(&self, image: &MetadataImage) -> Vec<Uuid> {
-        let properties = ServerProperties(Arc::clone(&self.settings.config));
-        let log_dirs = self.client.log_dirs();
-        properties.cordoned(image).iter().filter_map(|index| log_dirs.id(*index)).collect()
-    }
-
-    /// Whether all log directories have failed.
-    fn has_lost_log_dirs(&self) -> bool {
-        let disks = &self.client.signals().disks;
-        (0..self.client.log_dirs().count()).all(|index| disks.has_failed(index))
-    }
-
-    /// Whether others should lead the partitions of this broker because its disk is full.
-    fn is_disk_full(&self) -> bool {
-        let (image, now) = (self.client.image(), self.client.env().now());
-        let partitions = image.topics.iter().flat_map(|topic| topic.partitions.iter());
-        let (failed, id) = (self.client.signals().disks.full_count(), self.settings.node_id);
-        let mut disk = self.full_disk.borrow_mut();
-        let wants_fence = disk.wants_fence(now, failed, id, partitions.map(|it| &**it));
-        if disk.stays_for_uploads(now, || is_needed_for_uploads(&image, id)) {
-            return false;
-        }
-        if wants_fence && !self.is_fenced.get() {
-            tracing::warn!(
-                "the disk is full: asking the controllers to let other replicas lead this broker's partitions"
-            );
-        }
-        wants_fence
-    }
-
-    /// Reacts to the response to a heartbeat. Returns the time until the next one, or `None` if the broker may shut down.
-    fn evaluate(&self, sent: &Status, response: &BrokerHeartbeatResponse) -> Option<u64> {
-        let interval_ms = self.settings.cluster.heartbeat_interval_ms;
-        match ErrorCode::from_code(response.error_code) {
-            Some(ErrorCode::None) => {}
-            Some(ErrorCode::StaleBrokerEpoch | ErrorCode::BrokerIdNotRegistered) => {
-                tracing::error!(
-                    "the controllers do not know this broker any more: it was unregistered, or another process has \
-                     registered with node.id={}; stop that process and restart this broker",
-                    self.settings.node_id
-                );
-                return if sent.wants_shutdown { None } else { Some(interval_ms) };
-            }
-            code => {
-                let error = code.map_or("an unknown error", ErrorCode::name);
-                tracing::warn!(error, "the controller has rejected a heartbeat");
-                return Some(interval_ms);
-            }
-        }
-        if sent.wants_shutdown && (self.is_fenced.get() || response.should_shut_down) {
-            return None;
-        }
-        if self.is_fenced.replace(response.is_fenced) != response.is_fenced {
-            if response.is_fenced {
-                tracing::warn!(
-                    "the controller has fenced this broker: other replicas lead its partitions now"
-                );
-            } else {
-                self.unfenced.raise();
-                tracing::info!("the controller lets this broker lead partitions");
-            }
-        }
-        let is_urgent = !response.is_caught_up && response.is_fenced || sent.wants_shutdown;
-        Some(if is_urgent { interval_ms.min(STARTING_HEARTBEAT_INTERVAL_MS) } else { interval_ms })
-    }
-
-    /// Waits until the next heartbeat is due or there is something new to report. A new active controller learns at once which connection
-    /// carries the heartbeats, so that it notices when this process ends.
-    async fn await_next_heartbeat(&self, sent: &Status, interval_ms: u64) {
-        let env = self.client.env();
-        let due = env.now().plus_ms(interval_ms);
-        while env.now() < due && !self.client.is_stopping() && self.status() == *sent {
-            let was_connected = self.controllers.is_connected();
-            let check_at = due.min(next_poll(env.now(), HEARTBEAT_CHECK_INTERVAL_MS));
-            race(env.sleep_until(check_at), self.recovered.wait()).await;
-            if was_connected && !self.controllers.is_connected() {
-                return;
-            }
-        }
-    }
-
-    /// Reports the log directories of replicas that the controllers do not know, until the broker shuts down.
-    async fn report_log_dirs(&self) {
-        let env = self.client.env();
-        let (mut reported, mut repeat_at) = (Vec::new(), env.now());
-        while !self.client.is_stopping() {
-            env.sleep_until(next_poll(env.now(), HEARTBEAT_CHECK_INTERVAL_MS)).await;
-            let replicas = self.unreported_log_dirs().await;
-            // The metadata contain them soon after the controllers have accepted the report.
-            if replicas.is_empty() || (replicas == reported && env.now() < repeat_at) {
-                continue;
-            }
-            self.send_log_dirs(&replicas).await;
-            reported = replicas;
-            repeat_at = env.now().plus_ms(self.settings.cluster.heartbeat_interval_ms);
-        }
-    }
-
-    async fn unreported_log_dirs(&self) -> Vec<AssignLogDir> {
-        if self.client.image().features.metadata_version() < LOG_DIRS_VERSION {
-            return Vec::new();
-        }
-        self.client.call(CONTROLLER_SHARD, GetLogDirAssignments).await
-    }
-
-    /// Returns false if a request has not reached the active controller, but may later.
-    async fn send_log_dirs(&self, replicas: &[AssignLogDir]) -> bool {
-        let mut has_arrived = true;
-        let (node_id, epoch) = (self.settings.node_id, self.client.broker_epoch());
-        for request in log_dir_assignments::requests(node_id, epoch, replicas) {
-            let error = match self.controllers.call(&request).await {
-                Ok(response) if response.error_code == 0 => continue,
-                Ok(response) => format!("error {}", response.error_code),
-                Err(error) => {
-                    has_arrived &= !error.cause.is_retriable();
-                    error.to_string()
-                }
-            };
-            tracing::warn!(error, "cannot report the log directories of replicas: trying again");
-        }
-        has_arrived
     }
 
     /// Registers again if the registration has no log directories although the cluster supports them by now, after an upgrade of

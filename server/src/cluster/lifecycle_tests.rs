@@ -7,17 +7,22 @@ use std::time::Duration;
 use millrace_engine::boot::BrokerSignals;
 use millrace_engine::codec::Message;
 use millrace_engine::io::sim::SimEnv;
+use millrace_engine::metadata::MetadataImage;
 use millrace_engine::metadata::cluster::BrokerImage;
-use millrace_engine::metadata::record::RegisterBroker;
+use millrace_engine::metadata::image_builder::ImageBuilder;
+use millrace_engine::metadata::record::{self, RegisterBroker};
 
 use super::*;
 use crate::cluster::connection::HostPort;
 use crate::cluster::controlled_shutdown::ControlledShutdown;
 use crate::cluster::test_node::{leader_of, on_shard, start_node};
 use crate::config::{HostEnvironment, load};
+use crate::event::race;
 use crate::protocol::ApiKey;
 use crate::protocol::frame::response_frame;
-use crate::protocol::messages::BrokerRegistrationResponse;
+use crate::protocol::messages::{
+    BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationResponse,
+};
 
 /// The error codes of successive registrations; the last one is repeated.
 type Answers = Rc<RefCell<VecDeque<ErrorCode>>>;
@@ -183,4 +188,48 @@ fn shutdown_does_not_wait_a_whole_session_for_controllers_that_have_stopped() {
         shutdown.wait(Duration::ZERO)
     });
     assert!(is_allowed);
+}
+
+#[test]
+fn broker_reports_a_cordon_at_once() {
+    let waited_ms = on_shard(|env| async move {
+        let controller = start_controller(&env, &[ErrorCode::None]).await;
+        let (member, _shutdown) = member(&env, controller, 1_000);
+        let (sent, mut builder) = (member.status(), ImageBuilder::new(&MetadataImage::default()));
+        let (name, value) = ("cordoned.log.dirs".into(), Some("*".into()));
+        let cordon = record::Config { resource_type: 4, resource_name: "4".into(), name, value };
+        builder.apply(cordon.into()).unwrap();
+        member.client.set_image(Arc::new(builder.image().clone()));
+        let start = env.now();
+        member.await_next_heartbeat(&sent, 2_000).await;
+        env.now().ms_since(start)
+    });
+    assert!(waited_ms < 200, "{waited_ms}");
+}
+
+#[test]
+fn heartbeats_are_frequent_only_during_a_short_session() {
+    for (short_session_ms, expected) in [(0, 3), (4_000, 10)] {
+        let count = on_shard(move |env| async move {
+            let count = Rc::new(Cell::new(0));
+            let received = Rc::clone(&count);
+            let controller = start_node(&env, move |header, _| {
+                if header.api == ApiKey::Fetch {
+                    return response_frame(header, &leader_of(None)).ok();
+                }
+                received.set(received.get() + 1);
+                let response = BrokerHeartbeatResponse {
+                    is_caught_up: true,
+                    short_session_ms,
+                    ..Default::default()
+                };
+                response_frame(header, &response).ok()
+            });
+            let (mut member, _shutdown) = member(&env, controller.await, 1_000);
+            member.settings.cluster.heartbeat_interval_ms = 2_000;
+            race(member.send_heartbeats(), member.pause(4_900)).await;
+            count.get()
+        });
+        assert_eq!(count, expected);
+    }
 }

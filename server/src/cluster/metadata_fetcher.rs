@@ -60,6 +60,8 @@ struct State<E: Env> {
     controller_security: NodeSecurity,
     /// Index of the next address to use while the leader is unknown.
     next: Cell<usize>,
+    /// The address of the last attempt to connect.
+    asked: RefCell<Option<HostPort>>,
     /// The addresses of leaders, as controllers have reported them.
     endpoints: RefCell<BTreeMap<NodeId, HostPort>>,
     connection: RefCell<Option<OpenConnection<E>>>,
@@ -83,6 +85,7 @@ impl<E: Env> MetadataFetcher<E> {
             config: cluster.quorum,
             controller_security: cluster.controller_security.clone(),
             next: Cell::new(0),
+            asked: RefCell::default(),
             endpoints: RefCell::default(),
             connection: RefCell::default(),
             failures: Cell::new(0),
@@ -181,10 +184,14 @@ impl<E: Env> State<E> {
             return Ok(connection);
         }
         let address = known.unwrap_or_else(|| {
-            let index = self.next.get();
+            // A leader that hangs would cost another timeout.
+            let is_repeated = self.controllers.get(self.next.get()) == self.asked.borrow().as_ref();
+            let index =
+                (self.next.get() + usize::from(is_repeated)) % self.controllers.len().max(1);
             self.next.set((index + 1) % self.controllers.len().max(1));
             self.controllers.get(index).cloned().expect("at least one controller is configured")
         });
+        self.asked.replace(Some(address.clone()));
         let client_id = format!("raft-client-{}", self.node_id);
         let timeout_ms = self.config.request_timeout_ms;
         let (env, security) = (&self.env, &self.controller_security);

@@ -2,8 +2,10 @@
 //!
 //! `connection` sends typed requests to one node. `controller_channel` finds the active controller of the quorum.
 //! `forwarding` passes on what the controllers decide. `lifecycle` registers the broker and keeps its session alive.
-//! `duplicate_id` keeps a broker out whose id is in use. `replica_fetcher` copies the partitions that other brokers lead.
-//! `full_disk` hands partitions over while the disk is full. `in_sync_replicas` proposes changes of in-sync replicas.
+//! `duplicate_id` keeps a broker out whose id is in use.
+//! `replica_fetcher` copies the partitions that other brokers lead.
+//! `full_disk` hands partitions over while the disk is full, and `hanging_disk` while it hangs.
+//! `in_sync_replicas` proposes changes of in-sync replicas.
 //! `log_reports` describes the logs of partitions without a leader to the controller.
 //! `metadata_fetcher` reads the metadata log.
 //! `offsets_topic` records how many partitions store groups.
@@ -18,6 +20,7 @@ pub(crate) mod features;
 mod fetched_partitions;
 pub mod forwarding;
 mod full_disk;
+mod hanging_disk;
 pub mod in_sync_replicas;
 pub mod lifecycle;
 mod log_dir_assignments;

@@ -17,6 +17,8 @@ pub(super) const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
 pub(super) const CONTROLLER_LISTENERS: &str = "controller.listener.names";
 const INTER_BROKER: &str = "inter.broker.listener.name";
 const INTER_BROKER_PROTOCOL: &str = "security.inter.broker.protocol";
+const HEARTBEAT_TIMES: [&str; 3] =
+    ["broker.heartbeat.interval.ms", "broker.session.timeout.ms", "controller.socket.timeout.ms"];
 const SELECTOR: &str = "replica.selector.class";
 const RACK_AWARE: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 
@@ -41,6 +43,8 @@ pub struct ClusterConfig {
     pub heartbeat_interval_ms: u64,
     /// `broker.session.timeout.ms`.
     pub session_timeout_ms: u64,
+    /// Whether no explicit setting fixes the timing of heartbeats, so that the controllers may grant a shorter session.
+    pub accepts_short_session: bool,
     /// `controlled.shutdown.enable`.
     pub controlled_shutdown: bool,
     /// When another controller is tried.
@@ -174,6 +178,7 @@ pub(super) fn read(
         registration_timeout_ms: s.count("initial.broker.registration.timeout.ms"),
         heartbeat_interval_ms: s.count("broker.heartbeat.interval.ms"),
         session_timeout_ms: s.count("broker.session.timeout.ms"),
+        accepts_short_session: !HEARTBEAT_TIMES.iter().any(|name| s.is_explicit(name)),
         controlled_shutdown: s.boolean("controlled.shutdown.enable"),
         controller_timeouts: ControllerTimeouts::read(s),
         quorum: QuorumConfig {

@@ -77,6 +77,8 @@ pub struct ControllerConfig {
     pub idle_interval_ms: u64,
     /// `broker.session.timeout.ms`.
     pub session_timeout_ms: u64,
+    /// Whether that is only the default, so that brokers with frequent heartbeats are fenced sooner.
+    pub has_short_sessions: bool,
     /// `leader.imbalance.check.interval.seconds` in milliseconds; `None` with `auto.leader.rebalance.enable=false`.
     pub leader_imbalance_check_ms: Option<u64>,
     /// `unclean.leader.election.interval.ms`.
@@ -120,6 +122,7 @@ pub(super) fn read(
         request_timeout_ms: s.count("controller.quorum.request.timeout.ms"),
         idle_interval_ms: if s.is_explicit(IDLE_INTERVAL) { s.count(IDLE_INTERVAL) } else { 0 },
         session_timeout_ms: s.count("broker.session.timeout.ms"),
+        has_short_sessions: !s.is_explicit("broker.session.timeout.ms"),
         leader_imbalance_check_ms: s
             .boolean("auto.leader.rebalance.enable")
             .then_some(imbalance_check_ms),

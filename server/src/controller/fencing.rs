@@ -2,7 +2,7 @@
 //!
 //! Every controller learns which addresses of a broker accept connections from it. The active one ends the broker's session when no
 //! connection carries its heartbeats, and none of these addresses accepts a connection any more. The kernel accepts connections for a
-//! paused process, so a pause never counts.
+//! paused process, so a pause never counts. Neither does a firewall, which also rejects the probes of brokers that send heartbeats.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -23,7 +23,9 @@ use crate::event::race;
 const PROBE_TIMEOUT_MS: u64 = 300;
 /// Limits the endpoints of a broker that are probed, and the addresses of each.
 const PROBED_MAX: usize = 8;
-/// Without an address to probe, a broker that still runs has this long to send a heartbeat. Their default interval is 2 s.
+/// Limits the brokers with heartbeats that are probed to detect a firewall.
+const WITNESSES_MAX: usize = 3;
+/// Unless probes can tell, a broker that still runs has this long to send a heartbeat. Their default interval is 2 s.
 const HEARTBEAT_WAIT_MS: u64 = 2_500;
 /// The delays before the attempts to reach a new broker, which listens only after it was unfenced. Milliseconds.
 const LEARNING_DELAYS_MS: [u64; 10] = [0, 20, 40, 80, 160, 320, 640, 1_280, 5_000, 30_000];
@@ -116,10 +118,35 @@ impl<E: Env> EarlyFencing<E> {
         let brokers: Vec<_> =
             self.brokers.borrow().iter().map(|(id, it)| (*id, it.epoch)).collect();
         for (id, epoch) in brokers {
-            // Without a closed connection, silence may be a fault of the network near this controller.
-            let evidence = if lost_leader == Some(id) { Probe::Silent } else { Probe::Refused };
-            self.env.spawn(Rc::clone(self).check(id, epoch, evidence));
+            if lost_leader == Some(id) {
+                self.env.spawn(Rc::clone(self).check(id, epoch, Probe::Silent));
+            } else {
+                self.env.spawn(Rc::clone(self).check_unheard(id, epoch));
+            }
         }
+    }
+
+    /// Checks a broker that has not closed any connection, once the running ones have had time to find this controller.
+    async fn check_unheard(self: Rc<Self>, id: NodeId, epoch: i64) {
+        self.pause(HEARTBEAT_WAIT_MS).await;
+        if !self.witnesses().is_empty() {
+            // Silence may be a fault of the network near this controller.
+            self.check(id, epoch, Probe::Refused).await;
+        }
+    }
+
+    /// The addresses of some brokers that send heartbeats.
+    fn witnesses(&self) -> Vec<Vec<SocketAddr>> {
+        let brokers = self.brokers.borrow();
+        let running = brokers.values().filter(|it| it.heartbeats_from.is_some() && !it.is_fenced);
+        let known = running.filter(|it| !it.addresses.is_empty());
+        known.take(WITNESSES_MAX).map(|it| it.addresses.clone()).collect()
+    }
+
+    /// Whether probes have this result for a broker that sends heartbeats, so that it proves nothing.
+    async fn is_misleading(&self, result: Probe) -> bool {
+        let witnesses = self.witnesses();
+        join_all(witnesses.iter().map(|it| self.probe_all(it))).await.contains(&result)
     }
 
     /// Heartbeats go to another controller from now on.
@@ -211,7 +238,9 @@ impl<E: Env> EarlyFencing<E> {
         for delay_ms in CHECK_DELAYS_MS {
             self.pause(delay_ms).await;
             let Some(addresses) = suspect() else { return };
-            if self.probe_all(&addresses).await >= evidence
+            let result = self.probe_all(&addresses).await;
+            if result >= evidence
+                && !self.is_misleading(result).await
                 && self.probe_all(&addresses).await >= evidence
                 && !self.is_reachable(id, epoch).await
                 && suspect().is_some()

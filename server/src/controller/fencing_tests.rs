@@ -91,15 +91,48 @@ fn heartbeats_on_another_connection_keep_the_session() {
     }));
 }
 
+/// Adds another broker that sends heartbeats. Unless it `accepts` probes, a firewall rejects them.
+async fn add_witness(scene: &Scene, accepts: bool) {
+    let (env, address) = (scene.fencing.env.clone(), "127.0.0.1:9093".parse().unwrap());
+    let (addresses, heartbeats_from) = (vec![address], "127.0.0.1:9".parse().ok());
+    let witness = Watched { addresses, heartbeats_from, ..Watched::default() };
+    scene.fencing.brokers.borrow_mut().insert(ID + 1, witness);
+    if accepts {
+        let listener = env.listen(address, 64).await.unwrap();
+        env.spawn(async move { while listener.accept().await.is_ok() {} });
+    }
+}
+
 #[test]
 fn new_active_controller_ends_the_sessions_of_brokers_that_refuse_connections() {
     for is_killed in [false, true] {
         let events = move |mut scene: Scene| async move {
             scene.listener.take_if(|_| is_killed);
             scene.fencing.on_activation(None);
+            add_witness(&scene, true).await;
             scene
         };
         assert_eq!(is_ended(true, events), is_killed);
+    }
+}
+
+#[test]
+fn firewall_that_rejects_all_probes_ends_no_session() {
+    for (has_witness, is_disconnected) in [(false, false), (true, false), (true, true)] {
+        let events = move |mut scene: Scene| async move {
+            scene.listener = None;
+            if has_witness {
+                add_witness(&scene, false).await;
+            }
+            if is_disconnected {
+                scene.fencing.on_heartbeat(ID, EPOCH, Some(scene.client));
+                scene.fencing.on_disconnect(scene.client);
+            } else {
+                scene.fencing.on_activation(None);
+            }
+            scene
+        };
+        assert!(!is_ended(true, events), "{has_witness} {is_disconnected}");
     }
 }
 

@@ -97,6 +97,7 @@ impl ControllerTemplate {
             controller: controller_settings(config),
             cluster: ClusterSettings {
                 session_timeout_ms: own.session_timeout_ms,
+                has_short_sessions: own.has_short_sessions,
                 leader_imbalance_check_ms: own.leader_imbalance_check_ms,
                 unclean_election_check_ms: own.unclean_election_check_ms,
             },
@@ -191,9 +192,11 @@ mod tests {
         assert_eq!((changed.election_timeout_ms, changed.leader_timeout_ms), (7, 8));
         let ClusterSettings {
             session_timeout_ms,
+            has_short_sessions,
             leader_imbalance_check_ms,
             unclean_election_check_ms,
         } = changed.cluster;
+        assert!(default.cluster.has_short_sessions && !has_short_sessions);
         assert_eq!(
             (session_timeout_ms, leader_imbalance_check_ms, unclean_election_check_ms),
             (9, Some(3_000), 4)

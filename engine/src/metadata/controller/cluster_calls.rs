@@ -53,6 +53,10 @@ pub struct BrokerHeartbeat {
     pub cordoned_log_dirs: Option<Vec<Uuid>>,
     /// New reports on its replicas of partitions without a leader; `None` from a broker that never sends any.
     pub logs: Option<Vec<LogReport>>,
+    /// Whether the broker sends heartbeats often enough for a short session if it gets one.
+    pub accepts_short_session: bool,
+    /// The longest time for which its recent writes have waited for a disk; `None` if there were none.
+    pub disk_stall_ms: Option<u64>,
 }
 
 /// The reply to a [`BrokerHeartbeat`].
@@ -66,6 +70,10 @@ pub struct HeartbeatReply {
     pub should_shut_down: bool,
     /// The epoch of the active controller. The reports on logs are lost when it changes.
     pub controller_epoch: LeaderEpoch,
+    /// After how much silence the broker is fenced, if it has a short session.
+    pub short_session_ms: Option<u64>,
+    /// The median of the stalls that the other brokers have just reported. Only a broker that reports its own gets it.
+    pub others_stall_ms: Option<u64>,
 }
 
 /// Ends the session of a broker at once, because there is evidence that its process is gone.

@@ -13,7 +13,7 @@ use crate::metadata::snapshot_schedule::SnapshotSchedule;
 use crate::partition::append::Clock;
 use crate::record::control::ControlRecord;
 use crate::shard::Shard;
-use crate::shard::call::{CommitMetadata, PreferLogDir, ReplyTo};
+use crate::shard::call::{CommitMetadata, PreferLogDir, ReplyTo, WithdrawReplicas};
 use crate::shard::event::{Effect, Job, MetadataSnapshot};
 use crate::typed_call::TypedCall;
 use crate::types::{NodeId, Offset};
@@ -170,6 +170,12 @@ impl Shard {
             follower.assignments.prefer(*partition, *log_dir);
         }
         effects.push(reply_to.with(()));
+    }
+
+    pub(in crate::shard) fn withdraw_replicas(&mut self, call: WithdrawReplicas) {
+        if let Some(follower) = &mut self.metadata_follower {
+            follower.assignments.withdraw(&follower.image, call.replicas, call.is_withdrawn);
+        }
     }
 
     /// The log directories of this broker's replicas that the metadata of the cluster do not name yet.

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::io::Env;
+use crate::io::write_progress::WriteKind;
 use crate::log::offset_checkpoint::{
     LogOffsets, PartitionOffset, format_log_offsets, merge_offsets, parse_log_offsets,
     parse_offsets,
@@ -100,6 +101,7 @@ pub(crate) async fn write_offsets<E: Env>(
     let Some(_permit) = storage.0.checkpoint_writers.for_file(file).acquire(queued).await else {
         return Ok(false);
     };
+    let _running = storage.begin_write(WriteKind::Background);
     let settings = storage.settings();
     let path = settings.log_dir.join(offsets_file_name(file, settings.shard));
     let is_points = file == CheckpointFile::RecoveryPoints;

@@ -1,5 +1,6 @@
 //! Writes an entry to the write-ahead log.
 
+use crate::io::write_progress::WriteKind;
 use crate::io::{Env, File};
 use crate::memory::AlignedSlice;
 use crate::shard::event::{Commit, StorageError, WalWrite};
@@ -13,6 +14,7 @@ pub(crate) async fn commit<E: Env>(
     commit: Commit,
 ) -> Result<(), StorageError> {
     let Commit { wal: WalWrite { position, slices }, fsync } = commit;
+    let _running = storage.begin_write(WriteKind::Wal);
     let path = || wal_file_path(storage.settings(), position.file);
     let file = storage.writable_wal_file(position.file).await?;
     let bytes = AlignedSlice::total_len(&slices);

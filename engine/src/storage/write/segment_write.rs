@@ -2,6 +2,7 @@
 
 use std::io;
 
+use crate::io::write_progress::{RunningWrite, WriteKind};
 use crate::io::{Env, File};
 use crate::limits::{BACKGROUND_WRITE_BYTES, BULK_WRITE_BYTES, SEGMENT_WRITE_BYTES};
 use crate::memory::AlignedSlice;
@@ -53,6 +54,10 @@ impl<E: Env> Storage<E> {
         options: WriteOptions,
     ) -> Result<(), StorageError> {
         let SegmentWrite { segment, position, slices, allocate, end, .. } = write;
+        let running = self.begin_write(match options.priority {
+            WritePriority::Urgent | WritePriority::Bulk => WriteKind::Segment,
+            WritePriority::CatchUp | WritePriority::Background => WriteKind::Background,
+        });
         let failed = |action| move |error| storage_error(action, &log_path(dir, segment), error);
         let (is_empty, bytes) = (slices.is_empty(), AlignedSlice::total_len(&slices));
         // Also for an empty segment: its name preserves the end of a log whose other segments are deleted.
@@ -76,7 +81,8 @@ impl<E: Env> Storage<E> {
         self.0.segment_bytes.update(|written| written + bytes);
         // Otherwise earlier writes may not have been flushed either.
         let flushes_parts = options.fsync && self.settings().fsync;
-        let written = self.write_in_parts(&file, position, slices, flushes_parts, options).await;
+        let target = (&file, running.as_ref());
+        let written = self.write_in_parts(target, position, slices, flushes_parts, options).await;
         written.map_err(failed(if flushes_parts { "write or flush" } else { "write" }))?;
         if truncates {
             file.truncate(end).await.map_err(failed("truncate"))?;
@@ -91,7 +97,7 @@ impl<E: Env> Storage<E> {
     /// `flushes_parts` is whether to flush each of them, except for the last one if the file is truncated and flushed afterwards.
     async fn write_in_parts(
         &self,
-        file: &E::File,
+        (file, running): (&E::File, Option<&RunningWrite<'_>>),
         mut position: u64,
         slices: Vec<AlignedSlice>,
         flushes_parts: bool,
@@ -128,6 +134,7 @@ impl<E: Env> Storage<E> {
                 file.write_at(position, part).await?;
             }
             position += bytes;
+            running.into_iter().for_each(RunningWrite::step);
         }
         Ok(())
     }

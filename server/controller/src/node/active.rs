@@ -23,6 +23,8 @@ pub struct Active {
     /// Whether the record that hands the log to Kafka is in the log. Nothing may follow it.
     pub is_retiring: bool,
     last_write: Nanos,
+    /// The node that led the quorum before.
+    predecessor: Option<NodeId>,
     /// The nodes that fetch the log.
     pub readers: BTreeMap<(NodeId, Uuid), Reader>,
 }
@@ -67,6 +69,7 @@ impl Node {
             controller,
             is_retiring: false,
             last_write: now,
+            predecessor: self.last_leader.map(|(_, id)| id),
             readers,
         });
         self.submit(Activate { bootstrap: self.format.records.clone() });
@@ -89,10 +92,21 @@ impl Node {
         if idle_ms > 0 && self.now().ms_since(active.last_write) >= idle_ms {
             self.submit(WriteNoOp);
         }
+        self.watch_predecessor();
         self.submit(Tick);
         self.register_controllers();
         self.maintain_voters();
         self.forget_silent_readers();
+    }
+
+    /// Sessions begin anew with each active controller. A node that hangs would otherwise cost an election and then a whole session.
+    fn watch_predecessor(&mut self) {
+        let Some(active) = &mut self.active else { return };
+        let Some(id) = active.predecessor else { return };
+        let processes = self.peers.values().filter(|peer| peer.status.key().id == id);
+        if let Some(heard) = processes.map(|peer| peer.heard).max() {
+            active.controller.on_silent_predecessor(id, self.clock.monotonic.ms_since(heard));
+        }
     }
 
     /// Makes a call whose reply no caller needs.

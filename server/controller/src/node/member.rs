@@ -233,9 +233,11 @@ impl Node {
                 "writes to the metadata log in {} do not complete: check the disk",
                 self.settings.dir.display()
             ));
-            if self.consensus.as_ref().is_some_and(Consensus::is_outrun) {
-                self.resign();
-            }
+        }
+        if self.stalled_ticks * self.settings.tick_ms() >= self.settings.leader_timeout_ms
+            && self.consensus.as_ref().is_some_and(Consensus::is_outrun)
+        {
+            self.resign();
         }
     }
 

@@ -85,6 +85,8 @@ impl Client {
                 want_shut_down: false,
                 offline_log_dirs: Vec::new(),
                 cordoned_log_dirs: Some(Vec::new()),
+                accepts_short_session: false,
+                disk_stall_ms: None,
                 logs: None,
             };
             if self.call(heartbeat).await.is_ok_and(|reply| !reply.is_fenced) {

@@ -111,6 +111,7 @@ pub fn settings(id: NodeId, voters: NodeId) -> QuorumSettings {
         },
         cluster: ClusterSettings {
             session_timeout_ms: 3_600_000,
+            has_short_sessions: false,
             leader_imbalance_check_ms: None,
             unclean_election_check_ms: 300_000,
         },

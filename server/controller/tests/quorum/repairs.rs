@@ -26,7 +26,8 @@ fn a_leader_whose_disk_hangs_gives_way() {
     let hang = FaultRule::Next(OpKind::Sync, String::new(), Fault::Stall(30_000_000_000));
     cluster.machine(leader).sim.add_fault(hang);
     cluster.wait_for_writes(3);
-    assert!(cluster.leader() != Some(leader) && !cluster.status(leader).is_dependable);
+    assert!(cluster.leader() != Some(leader));
+    cluster.wait_for("the stall to be reported", |it| !it.status(leader).is_dependable);
     cluster.check_convergence();
     assert!(cluster.status(leader).is_dependable);
 }

@@ -18,6 +18,10 @@ message! {
         offline_log_dirs: Vec<Uuid> [1.., tag 0],
         /// Null before the broker has read its log directories.
         cordoned_log_dirs: Option<Vec<Uuid>> [2.., null 2.., tag 1] = None,
+        /// An addition to Kafka's protocol: whether the broker sends heartbeats often enough for a short session if it gets one.
+        accepts_short_session: bool [0.., tag 10000],
+        /// An addition: the longest time for which recent writes have waited for a disk, or -1 if there were none.
+        disk_stall_ms: i32 [0.., tag 10001] = -1,
         /// An addition to Kafka's protocol: whether the broker reports the logs of partitions without a leader.
         reports_logs: bool [.., tag 10100],
         /// The reports that the active controller does not have yet.
@@ -58,6 +62,10 @@ message! {
         is_fenced: bool = true,
         /// Whether the broker leads no partitions any more, after it has requested to shut down.
         should_shut_down: bool,
+        /// An addition to Kafka's protocol: after how much silence the broker is fenced, or 0 if that is `broker.session.timeout.ms`.
+        short_session_ms: i32 [0.., tag 10000],
+        /// An addition: the median `disk_stall_ms` of the other brokers, or -1.
+        others_stall_ms: i32 [0.., tag 10001] = -1,
         /// An addition to Kafka's protocol: the epoch of the active controller if it takes reports on logs, otherwise -1.
         controller_epoch: i32 [.., tag 10100] = -1,
     }

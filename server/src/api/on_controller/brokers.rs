@@ -123,11 +123,16 @@ pub(super) async fn heartbeat<E: Env>(
         offline_log_dirs: request.offline_log_dirs,
         cordoned_log_dirs: request.cordoned_log_dirs,
         logs: request.reports_logs.then(|| request.logs.into_iter().map(from_wire).collect()),
+        accepts_short_session: request.accepts_short_session,
+        disk_stall_ms: request.disk_stall_ms.try_into().ok(),
     };
     match call_for_broker(broker, context, call).await {
         Ok(reply) => {
             controller(broker).fencing.on_heartbeat(broker_id, broker_epoch, context.peer.address);
+            let saturate = |ms| i32::try_from(ms).unwrap_or(i32::MAX);
             BrokerHeartbeatResponse {
+                short_session_ms: reply.short_session_ms.map_or(0, saturate),
+                others_stall_ms: reply.others_stall_ms.map_or(-1, saturate),
                 is_caught_up: reply.is_caught_up,
                 is_fenced: reply.is_fenced,
                 should_shut_down: reply.should_shut_down,

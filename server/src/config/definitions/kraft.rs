@@ -32,9 +32,9 @@ definitions! {
     "controller.performance.sample.period.ms" Long "60000" [AtLeast(100)] Medium ignored EVENT_LOG internal
         "How often Kafka logs statistics of controller events.";
     "broker.heartbeat.interval.ms" Int "2000" [Any] Medium cluster QUORUM
-        "Interval between a broker's heartbeats to the controller.";
+        "Interval between a broker's heartbeats to the controller. Unless this is set, it is 500 ms during a short session.";
     "broker.session.timeout.ms" Int "9000" [Any] Medium cluster QUORUM
-        "How long the controllers wait for heartbeats before they fence a broker. They fence a broker sooner if its process has ended. They use their own value; give the broker the same one.";
+        "How long the controllers wait for heartbeats before they fence a broker. They fence a broker sooner if its process has ended, and unless this is set, after a short session of 4 s. They use their own value; give the broker the same one.";
     "initial.broker.registration.timeout.ms" Int "60000" [Any] Medium cluster QUORUM
         "How long a broker tries to register with the controller at start-up.";
     "server.max.startup.time.ms" Long "9223372036854775807" [AtLeast(0)] Medium ignored TESTS internal

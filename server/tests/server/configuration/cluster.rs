@@ -82,6 +82,7 @@ fn a_cluster_is_configured_with_kafkas_settings() {
     assert_eq!(controllers, ["c1:9093", "c2:9093", "c3:9093"]);
     assert_eq!(cluster.inter_broker_listener, "INTERNAL");
     assert_eq!((cluster.heartbeat_interval_ms, cluster.quorum.fetch_timeout_ms), (1_000, 3_000));
+    assert!(!cluster.accepts_short_session);
     assert_eq!(cluster.replication.lag_ms_max, 20_000);
     assert_eq!(cluster.replication.checkpoint_interval_ms, 6_000);
     assert!(cluster.replication.rack_aware_reads && !cluster.controlled_shutdown);

@@ -66,7 +66,11 @@ impl Controller {
             let begins = (state == State::ShuttingDown).then(|| batch.next_offset() - 1);
             sessions.renew(broker.id, self.cluster.now, call.metadata_offset, waits_for.or(begins));
         }
+        let is_short = call.accepts_short_session && state == State::Unfenced;
+        let others_stall_ms = sessions.compare_stall(broker.id, call.disk_stall_ms);
         Ok(HeartbeatReply {
+            short_session_ms: is_short.then(|| sessions.shorten(broker.id)).flatten(),
+            others_stall_ms,
             is_caught_up,
             is_fenced: matches!(state, State::Fenced | State::Stopped),
             should_shut_down: state == State::Stopped,

@@ -40,6 +40,8 @@ use crate::types::{LeaderEpoch, Nanos, NodeId, Offset};
 pub struct ClusterSettings {
     /// `broker.session.timeout.ms`.
     pub session_timeout_ms: u64,
+    /// Whether brokers that send frequent heartbeats are fenced sooner, because that setting is not explicit.
+    pub has_short_sessions: bool,
     /// `leader.imbalance.check.interval.seconds` in milliseconds; `None` if `auto.leader.rebalance.enable` is off.
     pub leader_imbalance_check_ms: Option<u64>,
     /// `unclean.leader.election.interval.ms`.
@@ -72,7 +74,7 @@ impl Controller {
         let cluster = ClusterState {
             now,
             voters: Vec::new(),
-            sessions: Sessions::new(cluster.session_timeout_ms, &image.cluster, now),
+            sessions: Sessions::new(&cluster, &image.cluster, now),
             schedule: Schedule::new(&cluster, now),
             logs: ReportedLogs::default(),
             departures: Departures::default(),
@@ -84,6 +86,11 @@ impl Controller {
     /// Sets the time of the next calls.
     pub const fn set_time(&mut self, now: Nanos) {
         self.cluster.now = now;
+    }
+
+    /// Notes for how long the previous active controller has been silent. The next tick may fence a broker in its process.
+    pub fn on_silent_predecessor(&mut self, id: NodeId, silent_ms: u64) {
+        self.cluster.sessions.on_silent_predecessor(id, silent_ms);
     }
 
     /// Sets the node ids of the voters of the quorum.

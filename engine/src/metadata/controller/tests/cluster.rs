@@ -4,6 +4,7 @@ mod brokers;
 mod crashes;
 mod partitions;
 mod random;
+mod sessions;
 mod settings;
 
 use std::sync::Arc;
@@ -76,6 +77,7 @@ impl Cluster {
         };
         let cluster = ClusterSettings {
             session_timeout_ms: SESSION_MS,
+            has_short_sessions: false,
             leader_imbalance_check_ms: Some(REBALANCE_MS),
             unclean_election_check_ms: 300_000,
         };

@@ -2,6 +2,7 @@
 
 use std::future::Future;
 use std::pin::Pin;
+use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
 use futures_lite::future;
@@ -17,6 +18,7 @@ use crate::memory::lending::Allowance;
 use crate::metadata::controller::call::ReportOfflineLogDirs;
 use crate::partition::append::Clock;
 use crate::prefault::Prefaulter;
+use crate::replica_repair::ReplicaRepair;
 use crate::rpc::{Message, ShardClient};
 use crate::shard::call::{ApplyMetadata, Reply};
 use crate::shard::event::{Effect, Event, Job};
@@ -59,6 +61,8 @@ pub struct Driver<E: Env> {
     receivers: Vec<ShardQueueReceiver<Message>>,
     effects: Vec<Effect>,
     tail_memory: Allowance,
+    /// The task that repairs corrupt segments has a clone while it runs.
+    repairs: Rc<()>,
     /// Whether the files of the partitions are complete. From then on, only the commits of other shards are served.
     is_sealed: bool,
 }
@@ -104,6 +108,7 @@ impl<E: Env> Driver<E> {
             receivers,
             effects: Vec::new(),
             tail_memory,
+            repairs: Rc::default(),
             is_sealed: false,
         }
     }
@@ -114,6 +119,7 @@ impl<E: Env> Driver<E> {
         while !self.client.is_stopping() {
             let has_more = self.run_iteration();
             self.prefaulter.refill(&self.env, self.shard.tail_bytes());
+            self.start_repairs();
             if self.client.may_serve()
                 && let Some(serve) = serve.take()
             {
@@ -140,6 +146,20 @@ impl<E: Env> Driver<E> {
             high_watermarks: self.shard.high_watermarks(),
             log_start_offsets: self.shard.log_start_offsets(),
             clean_offsets: self.shard.clean_offsets(),
+        }
+    }
+
+    fn start_repairs(&self) {
+        if self.storage.has_new_corruption()
+            && Rc::strong_count(&self.repairs) == 1
+            && let Some(task) =
+                ReplicaRepair::new(&self.storage, &self.client, self.shard.node_id())
+        {
+            let running = Rc::clone(&self.repairs);
+            self.env.spawn(async move {
+                Box::pin(task.run()).await;
+                drop(running);
+            });
         }
     }
 

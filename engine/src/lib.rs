@@ -35,6 +35,7 @@ pub mod metadata;
 pub mod partition;
 mod prefault;
 mod quota_usage;
+mod replica_repair;
 #[cfg_attr(doc, doc(hidden))]
 pub mod rpc;
 #[cfg_attr(doc, doc(hidden))]

@@ -4,11 +4,12 @@
 //! a cross-shard queue; the reply comes back as a future.
 
 mod outbox;
+mod record_source;
 mod reply_slots;
 mod server_queue;
 
 use std::any::Any;
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::marker::PhantomData;
@@ -37,6 +38,7 @@ use crate::transaction::TransactionCall;
 use crate::typed_call::TypedCall;
 use crate::types::{Nanos, ShardId, TopicPartition, Uuid};
 use outbox::Outbox;
+pub use record_source::RecordSource;
 use reply_slots::ReplySlots;
 use server_queue::ServerQueue;
 
@@ -130,6 +132,7 @@ struct Inner<E: Env> {
     stats: Cell<ClientStats>,
     signals: BrokerSignals,
     may_serve: Cell<bool>,
+    record_source: OnceCell<Rc<dyn RecordSource>>,
     wake_up: ShardWakeUp,
     /// Markers of this shard's coordinators that the server has not taken yet.
     markers: ServerQueue<(SendId, Markers)>,
@@ -167,6 +170,7 @@ impl<E: Env> ShardClient<E> {
             image: RefCell::default(),
             log_dirs: RefCell::default(),
             stats: Cell::default(),
+            record_source: OnceCell::new(),
             may_serve: Cell::new(false),
             markers: ServerQueue::new(),
             server_calls: ServerQueue::new(),

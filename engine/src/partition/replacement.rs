@@ -17,6 +17,17 @@ impl<W> Partition<W> {
         self.open.front().map_or(self.offsets.log_end(), |first| first.base_offset)
     }
 
+    /// Keeps retention and the log cleaner away from the segments from this base offset on, until [`Self::finish_cleaning`].
+    pub const fn begin_replacing(&mut self, base_offset: Offset) {
+        self.replacing_from = Some(base_offset);
+    }
+
+    /// Whether a cleaning or a repair may replace segments.
+    #[must_use]
+    pub const fn is_replacing(&self) -> bool {
+        self.replacing_from.is_some()
+    }
+
     /// Puts a segment in the place of all sealed segments in its range.
     pub fn replace_segments(&mut self, new: SealedSegment) {
         self.sealed.replace(new);

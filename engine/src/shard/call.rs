@@ -18,6 +18,7 @@ use super::log_dir_moves::{
     MoveStep, OpenMovedPartition, ReserveShard,
 };
 pub use super::replication::log_summaries::SummarizeLogs;
+use super::replication::repairs::{BeginRepair, FinishRepair, RepairStart};
 pub use super::replication::{
     AwaitFollowed, Fetched, FollowedPartition, GetReplicaPositions, Replicate, ReplicateItem,
 };
@@ -180,6 +181,10 @@ typed_calls! {
     PreferLogDir(PreferLogDir) -> (),
     /// Tells shard 0 that other brokers should take over from some replicas, or that these may return.
     WithdrawReplicas(WithdrawReplicas) -> (),
+    /// Reserves a corrupt segment for its repair.
+    BeginRepair(BeginRepair) -> RepairStart,
+    /// Ends that.
+    FinishRepair(FinishRepair) -> (),
     /// Asks shard 0 for the shard that a partition moves to.
     ReserveShard(ReserveShard) -> Option<ShardId>,
     /// Hands the shard new metadata. The reply comes when the shard has applied them.

@@ -484,10 +484,9 @@ impl Shard {
                 effects.push(caller.of(&call).with(self.log_dir_assignments()));
             }
             Call::PreferLogDir(call) => self.on_prefer_log_dir(caller.of(&call), &call, effects),
-            Call::WithdrawReplicas(call) => {
-                self.withdraw_replicas(call);
-                effects.push(caller.of(&call).with(()));
-            }
+            Call::BeginRepair(call) => self.on_begin_repair(caller.of(&call), &call, effects),
+            Call::FinishRepair(call) => self.on_finish_repair(now, caller.of(&call), call, effects),
+            Call::WithdrawReplicas(call) => self.on_withdraw(caller.of(&call), call, effects),
             Call::ApplyMetadata(call) => {
                 self.on_apply_metadata(now, caller.of(&call), call, effects)
             }

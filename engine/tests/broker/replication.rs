@@ -2,6 +2,7 @@
 //! log, byte by byte.
 
 mod quarantine;
+mod repair;
 mod tiered;
 
 use std::path::Path;

@@ -3,7 +3,7 @@
 //! `connection` sends typed requests to one node. `controller_channel` finds the active controller of the quorum.
 //! `forwarding` passes on what the controllers decide. `lifecycle` registers the broker and keeps its session alive.
 //! `duplicate_id` keeps a broker out whose id is in use.
-//! `replica_fetcher` copies the partitions that other brokers lead.
+//! `replica_fetcher` copies the partitions that other brokers lead, and `replica_reader` records that are corrupt here.
 //! `full_disk` hands partitions over while the disk is full, and `hanging_disk` while it hangs.
 //! `in_sync_replicas` proposes changes of in-sync replicas.
 //! `log_reports` describes the logs of partitions without a leader to the controller.
@@ -32,6 +32,7 @@ mod polling;
 pub mod replica_fetcher;
 #[cfg(test)]
 mod replica_fetcher_tests;
+pub mod replica_reader;
 pub mod request_queue;
 #[cfg(test)]
 pub mod test_follower;

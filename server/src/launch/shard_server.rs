@@ -28,6 +28,7 @@ use crate::cluster::lifecycle::join_hook;
 use crate::cluster::metadata_fetcher::MetadataFetcher;
 use crate::cluster::offsets_topic;
 use crate::cluster::replica_fetcher;
+use crate::cluster::replica_reader::ReplicaReader;
 use crate::config::BrokerConfig;
 use crate::console::{self, ConsoleQueues};
 use crate::fetch_sessions::FetchSessions;
@@ -222,6 +223,7 @@ fn spawn_cluster_tasks<E: Env>(broker: &Broker<E>) {
         broker.config.millrace.memory_bytes,
     );
     client.env().spawn(replication);
+    ReplicaReader::install(client, cluster.clone(), node_id);
     if client.shard() == 0 {
         let (env, reader) = (client.env(), client.clone());
         // Forwarded requests may take long, so they have a connection of their own.

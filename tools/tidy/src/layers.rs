@@ -164,6 +164,7 @@ pub const ENGINE: &[Layer] = &[
         &["io", "limits", "log", "metadata", "rpc", "shard", "storage", "types"],
         &[],
     ),
+    layer("replica_repair", &["io", "metadata", "rpc", "shard", "storage", "types"], &[]),
     layer("prefault", &["io", "limits"], &[]),
     layer(
         "driver",
@@ -178,6 +179,7 @@ pub const ENGINE: &[Layer] = &[
             "metadata",
             "partition",
             "prefault",
+            "replica_repair",
             "rpc",
             "shard",
             "subscriptions",

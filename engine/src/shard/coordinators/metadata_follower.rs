@@ -172,10 +172,16 @@ impl Shard {
         effects.push(reply_to.with(()));
     }
 
-    pub(in crate::shard) fn withdraw_replicas(&mut self, call: WithdrawReplicas) {
+    pub(in crate::shard) fn on_withdraw(
+        &mut self,
+        reply_to: ReplyTo<WithdrawReplicas>,
+        call: WithdrawReplicas,
+        effects: &mut Vec<Effect>,
+    ) {
         if let Some(follower) = &mut self.metadata_follower {
             follower.assignments.withdraw(&follower.image, call.replicas, call.is_withdrawn);
         }
+        effects.push(reply_to.with(()));
     }
 
     /// The log directories of this broker's replicas that the metadata of the cluster do not name yet.

@@ -108,6 +108,11 @@ impl LogCleaner {
             .is_some_and(|running| running.partition == id && !running.is_cancelled)
     }
 
+    /// Corrupt records of a log have been repaired.
+    pub(in crate::shard) fn retry(&mut self, id: TopicPartition) {
+        self.uncleanable.remove(&id);
+    }
+
     /// Notes how far a log is clean that was moved here.
     pub(super) fn set_clean_offset(&mut self, log: LogId, clean_offset: Offset) {
         self.clean_offsets.insert(log, clean_offset);
@@ -182,7 +187,8 @@ impl Shard {
         let (mut filthiest, mut max_ratio) = (None::<(TopicPartition, DirtyLog)>, 0.0_f64);
         for (id, state) in self.partitions.iter() {
             let PartitionState::Open(partition) = state else { continue };
-            if self.cleaner.uncleanable.contains(id) || self.moves.is_moving(*id) {
+            let is_busy = self.moves.is_moving(*id) || partition.is_replacing();
+            if self.cleaner.uncleanable.contains(id) || is_busy {
                 continue;
             }
             let clean_offset = self.cleaner.clean_offsets.get(&partition.log_id()).copied();

@@ -196,7 +196,7 @@ impl LogDirMoves {
     }
 
     /// Whether the partition is being moved to another log directory. Its segments must not be replaced.
-    pub(super) fn is_moving(&self, id: TopicPartition) -> bool {
+    pub(in crate::shard) fn is_moving(&self, id: TopicPartition) -> bool {
         self.outgoing.contains_key(&id)
     }
 
@@ -291,7 +291,7 @@ impl Shard {
             return MoveStep::Cancelled;
         };
         let mut sealed = partition.sealed().iter();
-        if self.cleaner.is_cleaning(id) {
+        if self.cleaner.is_cleaning(id) || partition.is_replacing() {
             return MoveStep::Wait;
         } else if let Some(segment) = sealed.find(|next| next.base_offset >= copied.end_offset) {
             let bytes_per_second = self.dynamic_settings.move_bytes_per_second;

@@ -10,6 +10,7 @@ pub mod in_sync;
 pub mod leadership;
 pub mod log_summaries;
 pub mod record_deletions;
+pub mod repairs;
 pub mod timeline;
 
 use std::collections::{BTreeSet, VecDeque};

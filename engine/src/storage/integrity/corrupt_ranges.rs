@@ -1,6 +1,9 @@
 //! Known corrupt ranges in segments. Reads skip them; only requests for offsets inside them fail.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
 
 use crate::log::corruption::CorruptRange;
 use crate::shard::event::StorageError;
@@ -20,6 +23,16 @@ struct SegmentCorruption {
     ranges: Vec<CorruptRange>,
     /// When the whole segment was read last.
     verified_at: Option<Nanos>,
+    /// The directory of the partition, if the segment has corrupt ranges or no file.
+    damaged_in: Option<Arc<Path>>,
+}
+
+/// A segment that has corrupt ranges or no file.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct CorruptSegment {
+    pub dir: Arc<Path>,
+    pub incarnation: u64,
+    pub base_offset: Offset,
 }
 
 /// The part of a segment between two corrupt ranges. Both ends are batch boundaries.
@@ -35,6 +48,8 @@ pub struct ReadableRange {
 #[derive(Debug, Default)]
 pub struct CorruptRanges {
     segments: Shared<BTreeMap<SegmentKey, SegmentCorruption>>,
+    /// Whether a segment has become a [`CorruptSegment`] since the last look.
+    has_news: Cell<bool>,
 }
 
 impl CorruptRanges {
@@ -43,6 +58,7 @@ impl CorruptRanges {
         if ranges.is_empty() {
             return;
         }
+        self.mark_damaged(dir, segment);
         let mut segments = self.segments.borrow_mut();
         let known = &mut segments.entry((dir.incarnation, segment)).or_default().ranges;
         for range in ranges {
@@ -58,6 +74,35 @@ impl CorruptRanges {
             known.push(range);
         }
         known.sort_by_key(|range| range.position);
+    }
+
+    /// Notes that a segment needs a repair, unless it turns out to have been deleted.
+    pub fn mark_damaged(&self, dir: &PartitionDir, segment: Offset) {
+        let mut segments = self.segments.borrow_mut();
+        let known = segments.entry((dir.incarnation, segment)).or_default();
+        if known.damaged_in.replace(Arc::clone(&dir.path)).is_none() {
+            self.has_news.set(true);
+        }
+    }
+
+    pub fn has_news(&self) -> bool {
+        self.has_news.get()
+    }
+
+    /// The segments that need a repair. They are no news afterwards.
+    pub(crate) fn take_segments(&self) -> Vec<CorruptSegment> {
+        self.has_news.set(false);
+        let segments = self.segments.borrow();
+        let damaged = segments.iter().filter_map(|(&(incarnation, base_offset), known)| {
+            Some(CorruptSegment { dir: known.damaged_in.clone()?, incarnation, base_offset })
+        });
+        damaged.collect()
+    }
+
+    /// The ranges of a segment, sorted by position.
+    pub fn of_segment(&self, dir: &PartitionDir, segment: Offset) -> Vec<CorruptRange> {
+        let segments = self.segments.borrow();
+        segments.get(&(dir.incarnation, segment)).map(|it| it.ranges.clone()).unwrap_or_default()
     }
 
     pub fn count(&self) -> u64 {

@@ -83,7 +83,10 @@ impl<'a, E: Env> Scrub<'a, E> {
             return Ok(());
         }
         let _reads = Rc::clone(&dir.long_reads);
-        let Some(file) = self.storage.0.open_files.segment(dir, base).await? else { return Ok(()) };
+        let Some(file) = self.storage.0.open_files.segment(dir, base).await? else {
+            self.storage.0.corrupt_ranges.mark_damaged(dir, base);
+            return Ok(());
+        };
         let stored = self.storage.read_index_files(dir, base).await?;
         let (offsets, times) =
             stored.as_ref().map_or((None, None), |(o, t)| (Some(&o[..]), Some(&t[..])));

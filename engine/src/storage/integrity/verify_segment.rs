@@ -47,7 +47,10 @@ impl<E: Env> Storage<E> {
             return Ok(false);
         }
         corrupt_ranges.mark_verified(dir, suspect.base_offset, now);
-        let Some(found) = self.scan_for_corruption(dir, suspect).await? else { return Ok(false) };
+        let Some(found) = self.scan_for_corruption(dir, suspect).await? else {
+            corrupt_ranges.mark_damaged(dir, suspect.base_offset);
+            return Ok(false);
+        };
         let is_usable =
             self.sealed_index(dir, suspect.base_offset, suspect.content_end).await?.is_some();
         if suspect.is_sealed && (found.corrupt_ranges.is_empty() || !is_usable) {

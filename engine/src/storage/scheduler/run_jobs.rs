@@ -64,7 +64,7 @@ impl Drop for RunningJobGuard {
 }
 
 impl<E: Env> Storage<E> {
-    fn track_running(&self) -> RunningJobGuard {
+    pub(in crate::storage) fn track_running(&self) -> RunningJobGuard {
         self.0.running_jobs.set(self.0.running_jobs.get() + 1);
         let storage = self.clone();
         RunningJobGuard(Box::new(move || {

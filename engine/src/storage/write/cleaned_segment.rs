@@ -23,13 +23,13 @@ pub(super) const REPLACED_KINDS: [FileKind; 4] =
     [FileKind::OffsetIndex, FileKind::TimeIndex, FileKind::TransactionIndex, FileKind::Log];
 
 /// The path of a file of the new segment until the segment replaces the old ones.
-pub(super) fn cleaned_path(dir: &PartitionDir, base_offset: Offset, kind: FileKind) -> PathBuf {
+pub(crate) fn cleaned_path(dir: &PartitionDir, base_offset: Offset, kind: FileKind) -> PathBuf {
     let live = LogFileName::live(base_offset, kind);
     dir.path.join(LogFileName { state: FileState::Cleaned, ..live }.to_string())
 }
 
 /// Removes what an abandoned cleaning has written. If that fails, the next start does it.
-pub(super) async fn remove_cleaned_files<E: Env>(
+pub(crate) async fn remove_cleaned_files<E: Env>(
     storage: &Storage<E>,
     dir: &PartitionDir,
     base_offset: Offset,
@@ -40,7 +40,7 @@ pub(super) async fn remove_cleaned_files<E: Env>(
 }
 
 /// Writes batches with large aligned writes.
-pub(super) struct CleanedSegmentWriter<'a, E: Env> {
+pub(crate) struct CleanedSegmentWriter<'a, E: Env> {
     storage: &'a Storage<E>,
     dir: &'a PartitionDir,
     path: PathBuf,

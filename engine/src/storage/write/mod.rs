@@ -1,7 +1,7 @@
 //! Jobs that write: commits to the write-ahead log, segments and their auxiliary files, checkpoint files, deletions.
 
 pub mod checkpoint_files;
-mod cleaned_segment;
+pub(super) mod cleaned_segment;
 pub(crate) mod commit;
 pub(crate) mod compact;
 pub(crate) mod copy_log;

@@ -1,4 +1,4 @@
-//! Replaces consecutive sealed segments by one that has what a cleaning has left of them.
+//! Replaces consecutive sealed segments by one that has what a cleaning has left of them, or a corrupt one by its repaired copy.
 //!
 //! The new segment is written under its final name with the suffix `.cleaned`. When it is complete and flushed,
 //! `partition.metadata` records that it replaces the others. This is the commit point: from then on the replacement is
@@ -20,24 +20,28 @@ use crate::storage::transaction_indexes::IndexPage;
 use crate::types::Offset;
 
 /// A complete `.cleaned` segment.
-pub(super) struct NewSegment {
+pub(crate) struct NewSegment {
     pub segment: SealedSegment,
     /// The pages of its transaction index, if it has one.
     pub transaction_pages: Option<Vec<IndexPage>>,
+    /// Whether it may lack offsets that the log had.
+    pub is_compacted: bool,
 }
 
 /// Puts a complete `.cleaned` segment in the place of consecutive sealed segments. `metadata` is the result of
 /// [`load_metadata`].
-pub(super) async fn replace_segments<E: Env>(
+pub(crate) async fn replace_segments<E: Env>(
     storage: &Storage<E>,
     dir: &PartitionDir,
     metadata: PartitionMetadata,
     old: &[SealedSegment],
     new: NewSegment,
 ) -> Result<(), StorageError> {
-    let NewSegment { segment: new, transaction_pages } = new;
+    let NewSegment { segment: new, transaction_pages, is_compacted } = new;
     let (first_offset, end_offset) = (new.base_offset, new.next_offset);
-    let metadata = metadata.begin_replacement(first_offset, end_offset);
+    let is_compacted = is_compacted || metadata.is_compacted;
+    let metadata =
+        PartitionMetadata { is_compacted, ..metadata.begin_replacement(first_offset, end_offset) };
     commit(storage, dir, &metadata, first_offset).await?;
     let lock = dir.sealed_files.lock().await;
     // The replacement is committed, so a failure is not one that the caller may ignore.

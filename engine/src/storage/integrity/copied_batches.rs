@@ -1,0 +1,145 @@
+//! Decides whether what another replica has sent are the batches that a corrupt range had.
+
+use std::ops::Range;
+
+use crate::limits::BATCH_BYTES_MAX;
+use crate::log::scan::{ScanRules, ScannedBatch, SegmentScanner, StopReason};
+use crate::partition::epochs::LeaderEpochs;
+use crate::record::batch::BatchHeader;
+use crate::record::batches::first_offset;
+use crate::types::Offset;
+
+/// Consecutive batches.
+#[derive(Debug, Default)]
+pub(super) struct Batches {
+    pub headers: Vec<BatchHeader>,
+    pub bytes: Vec<u8>,
+    /// The offset at which the log continues after them.
+    pub next_offset: Offset,
+}
+
+/// What the batches of a segment must be like.
+pub(super) struct SegmentRules<'a> {
+    pub epochs: &'a LeaderEpochs,
+    /// Compaction may have removed records before this offset.
+    pub gaps_end: Offset,
+    /// The base offset of the next segment.
+    pub end_offset: Offset,
+}
+
+pub(super) fn scanner(position: u64) -> SegmentScanner {
+    let batch_bytes_max = BATCH_BYTES_MAX;
+    SegmentScanner::new(ScanRules {
+        first_offset: 0,
+        position,
+        batch_bytes_max,
+        has_offset_gaps: true,
+    })
+}
+
+impl SegmentRules<'_> {
+    /// Adds a batch if it is the next one. Ignores one that is earlier, or begins at or after `end`.
+    pub fn add(
+        &self,
+        to: &mut Batches,
+        batch: &ScannedBatch<'_>,
+        end: Offset,
+    ) -> Result<(), String> {
+        let (header, expected) = (batch.header, to.next_offset);
+        if header.next_offset() <= expected || expected >= end {
+            return Ok(());
+        }
+        let first = first_offset(header, batch.bytes);
+        if first < expected || first.min(end) > expected.max(self.gaps_end) {
+            return Err(format!("the log continues with offset {first} instead of {expected}"));
+        }
+        if first >= end {
+            to.next_offset = end;
+            return Ok(());
+        }
+        if header.next_offset() > self.end_offset {
+            return Err(format!("the batch at offset {first} reaches into the next segment"));
+        }
+        to.headers.push(*header);
+        to.bytes.extend_from_slice(batch.bytes);
+        to.next_offset = header.next_offset();
+        Ok(())
+    }
+
+    /// The batches of a response to a fetch that are the first ones of `wanted`. The error says why there are none.
+    pub fn verify(&self, records: &[u8], wanted: &Range<Offset>) -> Result<Batches, String> {
+        let mut copied = Batches { next_offset: wanted.start, ..Batches::default() };
+        let (mut scanner, mut result) = (scanner(0), Ok(()));
+        scanner.feed(records, |batch| {
+            if result.is_ok() {
+                result = self.check_origin(batch.header, wanted);
+            }
+            if result.is_ok() {
+                result = self.add(&mut copied, &batch, wanted.end);
+            }
+        });
+        if copied.next_offset > wanted.start {
+            return Ok(copied);
+        }
+        result?;
+        Err(match scanner.finish().stop {
+            StopReason::CleanEnd => "it has returned no records".to_owned(),
+            stop => format!("its batch is corrupt too ({stop})"),
+        })
+    }
+
+    fn check_origin(&self, header: &BatchHeader, wanted: &Range<Offset>) -> Result<(), String> {
+        let (offset, epoch) = (header.last_offset(), header.partition_leader_epoch);
+        if offset < wanted.start || header.first_offset_min() >= wanted.end {
+            return Ok(());
+        }
+        // Messages of older formats have no epoch.
+        if epoch != -1 && !self.epochs.is_consistent(epoch, offset) {
+            return Err(format!(
+                "its record at offset {offset} is of another leader epoch, {epoch}"
+            ));
+        }
+        // A third replica may still have what an operator has given up on this one.
+        if header.record_count == 0 && offset >= self.gaps_end {
+            return Err(format!("it has lost the record at offset {offset} too"));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::record::builder::{BatchBuilder, BatchOptions};
+
+    fn records(batches: &[(Offset, i32)]) -> Vec<u8> {
+        let batch = |&(base_offset, partition_leader_epoch): &(Offset, i32)| {
+            let options =
+                BatchOptions { base_offset, partition_leader_epoch, ..Default::default() };
+            let mut builder = BatchBuilder::new(options);
+            builder.push(1_000, None, Some(b"value"), &[]).unwrap();
+            builder.finish()
+        };
+        batches.iter().flat_map(batch).collect()
+    }
+
+    #[test]
+    fn only_the_same_batches_are_copied() {
+        let mut epochs = LeaderEpochs::default();
+        epochs.assign(3, 0);
+        let verify = |gaps_end, records: &[u8]| {
+            let rules = SegmentRules { epochs: &epochs, gaps_end, end_offset: 20 };
+            rules.verify(records, &(5..7)).map(|it| (it.headers.len(), it.next_offset)).ok()
+        };
+        let intact = records(&[(4, 3), (5, 3), (6, 3), (7, 3)]);
+        assert_eq!(verify(0, &intact), Some((2, 7)));
+        assert_eq!(verify(0, &records(&[(5, 3), (6, 4)])), Some((1, 6)), "the log diverges");
+        assert_eq!(verify(0, &records(&[(5, 4)])), None);
+        assert_eq!(verify(0, &records(&[(6, 3)])), None, "Kafka skips a lost segment");
+        assert_eq!(verify(0, &records(&[(9, 3)])), None);
+        assert_eq!(verify(Offset::MAX, &records(&[(9, 4)])), Some((0, 7)), "it is compacted");
+        let mut flipped = records(&[(5, 3)]);
+        *flipped.last_mut().unwrap() ^= 1;
+        assert_eq!((verify(0, &flipped), verify(0, &[])), (None, None));
+    }
+}

@@ -1,0 +1,213 @@
+//! A replica repairs corrupt and missing records from another one.
+
+use std::cell::RefCell;
+use std::path::PathBuf;
+use std::rc::Rc;
+
+use futures_lite::future::BoxedLocal;
+use millrace_engine::record::control::{EndTransactionMarker, end_transaction_batch};
+use millrace_engine::rpc::RecordSource;
+use millrace_engine::shard::call::GetStats;
+
+use super::*;
+
+/// The node is elected after it has copied the log, so that it serves reads.
+const FOLLOWING: Leadership = Leadership { leader: 2, epoch: 0 };
+const LEADING: Leadership = Leadership { leader: 1, epoch: 1 };
+/// Each batch has one record. The segments begin at 0, 4, 8 and 13.
+const BATCHES: Offset = 16;
+/// A transaction has this record in the second segment, and is aborted in the third.
+const ABORTED: Offset = 6;
+const MARKER: Offset = 10;
+
+/// The log of the other replica. Like Kafka, it returns what its disk has.
+struct Other(RefCell<Vec<Bytes>>);
+
+impl RecordSource for Other {
+    fn fetch(
+        self: Rc<Self>,
+        _: Arc<MetadataImage>,
+        _: NodeId,
+        _: TopicPartition,
+        offset: Offset,
+    ) -> BoxedLocal<Result<Bytes, String>> {
+        let batches: Vec<_> =
+            self.0.borrow().iter().skip(offset as usize).take(2).cloned().collect();
+        Box::pin(async move { Ok(batches.concat().into()) })
+    }
+}
+
+fn log() -> Vec<Bytes> {
+    let batch = |base_offset: Offset| {
+        if base_offset == MARKER {
+            let end = EndTransactionMarker { commit: false, coordinator_epoch: 0 };
+            let mut marker = end_transaction_batch(7, 0, 1_000, end).unwrap().to_vec();
+            stamp_leader(marker.first_chunk_mut().unwrap(), base_offset, 0);
+            return marker.into();
+        }
+        let mut options =
+            BatchOptions { base_offset, partition_leader_epoch: 0, ..Default::default() };
+        if base_offset == ABORTED {
+            (options.producer_id, options.producer_epoch, options.base_sequence) = (7, 0, 0);
+            options.transactional = true;
+        }
+        let mut builder = BatchBuilder::new(options);
+        builder.push(1_000, None, Some(&[base_offset as u8 + 1; 4_800]), &[]).unwrap();
+        builder.finish()
+    };
+    (0..BATCHES).map(batch).collect()
+}
+
+fn segment_path(base_offset: Offset) -> PathBuf {
+    format!("{DIR}/orders-0/{base_offset:020}.log").into()
+}
+
+fn pass(node: &Node, ms: u64) {
+    node.sim.run_until(node.sim.now().plus_ms(ms));
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Damage {
+    /// A bit of the second batch in the segment with this base offset.
+    Flip(Offset),
+    Remove(Offset),
+}
+
+/// A node that has had the whole log, and has restarted with this damage.
+fn damaged(seed: u64, damage: Damage) -> Node {
+    let node = Node::start(1, Sim::new(seed), FOLLOWING);
+    for (offset, batch) in (0..).zip(log()) {
+        node.replicate(0, records(offset, batch, 0)).unwrap();
+    }
+    node.replicate(0, records(BATCHES, Bytes::new(), 0)).unwrap();
+    pass(&node, 200_000);
+    let Node { sim, .. } = node;
+    sim.kill();
+    let env = sim.env(0);
+    let harm = async move {
+        // The write-ahead log would restore the records.
+        for (_, _, path) in list_wal_files(&env, Path::new(DIR)).await.unwrap() {
+            env.remove_file(&path).await.unwrap();
+        }
+        match damage {
+            Damage::Flip(segment) => {
+                let mut bytes = env.read_file(&segment_path(segment), usize::MAX).await.unwrap();
+                bytes[6_000] ^= 1;
+                env.write_file_atomically(&segment_path(segment), bytes.into()).await.unwrap();
+            }
+            Damage::Remove(segment) => env.remove_file(&segment_path(segment)).await.unwrap(),
+        }
+        env.sync_dir(segment_path(0).parent().unwrap()).await.unwrap();
+        env.sync_dir(Path::new(DIR)).await.unwrap();
+    };
+    sim.run(harm).unwrap();
+    Node::start(1, sim, LEADING)
+}
+
+/// Reads each batch, expects the right one, and returns the offsets that cannot be read.
+fn unreadable(node: &Node) -> Vec<Offset> {
+    let is_unreadable =
+        |(offset, batch): &(Offset, Bytes)| match read(node, *offset, Isolation::Uncommitted) {
+            Ok((records, _)) => {
+                assert!(records.starts_with(batch), "offset {offset}");
+                false
+            }
+            Err(error) => {
+                assert_eq!(error, ReadError::Corrupt, "offset {offset}");
+                true
+            }
+        };
+    (0..).zip(log()).filter(is_unreadable).map(|(offset, _)| offset).collect()
+}
+
+/// The batch at an offset, and the first offsets of its aborted transactions.
+fn read(
+    node: &Node,
+    offset: Offset,
+    isolation: Isolation,
+) -> Result<(Vec<u8>, Vec<Offset>), ReadError> {
+    let item = ReadItem {
+        partition: PARTITION,
+        offset,
+        bytes_max: 1,
+        leader_epoch: -1,
+        last_fetched_epoch: -1,
+        log_start_offset: -1,
+    };
+    let reader = Reader::default();
+    let part = node
+        .call(Read { items: vec![item], bytes_max: 1, needs_one: true, isolation, reader })
+        .remove(0)?;
+    Ok((part.records.concat(), part.aborted.iter().map(|(_, first)| *first).collect()))
+}
+
+fn connect(node: &Node, log: Vec<Bytes>) -> Rc<Other> {
+    let other = Rc::new(Other(RefCell::new(log)));
+    node.client.set_record_source(Rc::clone(&other) as Rc<dyn RecordSource>);
+    other
+}
+
+fn expect_intact(node: &Node, what: &str) {
+    assert_eq!(unreadable(node), [0; 0], "{what}");
+    assert_eq!(read(node, ABORTED, Isolation::Committed).unwrap().1, [ABORTED], "{what}");
+    assert!(!read(node, BATCHES - 1, Isolation::Committed).unwrap().0.is_empty(), "{what}");
+    assert_eq!(node.call(GetStats).corrupt_ranges, 0, "{what}");
+}
+
+#[test]
+fn a_crash_at_any_step_of_a_repair_loses_nothing() {
+    // The second segment has the start of the transaction, and the third its marker.
+    for damage in [Damage::Flip(0), Damage::Flip(8), Damage::Remove(4)] {
+        let begin = || {
+            let node = damaged(1, damage);
+            let before = unreadable(&node);
+            connect(&node, log());
+            (node.sim.disk_ops(), before, node)
+        };
+        let (first, before, node) = begin();
+        pass(&node, 1_000);
+        let last = node.sim.disk_ops();
+        assert!(!before.is_empty() && last > first + 10, "{damage:?}");
+        expect_intact(&node, &format!("{damage:?}"));
+        for operation in first..last {
+            let (what, (.., node)) = (format!("{damage:?}, crash at {operation}"), begin());
+            while node.sim.disk_ops() < operation {
+                node.sim.run_steps(1);
+            }
+            let node = node.crash(operation % 2 == 0, LEADING);
+            let after = unreadable(&node);
+            assert!(after == before || after.is_empty(), "{what}: {after:?}");
+            connect(&node, log());
+            pass(&node, 2_000);
+            expect_intact(&node, &what);
+        }
+    }
+}
+
+#[test]
+fn the_active_segment_is_rolled_for_its_repair() {
+    let node = damaged(1, Damage::Flip(13));
+    assert_eq!(unreadable(&node), [14]);
+    connect(&node, log());
+    pass(&node, 2_000);
+    expect_intact(&node, "active");
+}
+
+#[test]
+fn a_replica_keeps_its_records_until_another_has_the_corrupt_ones() {
+    let node = damaged(1, Damage::Flip(0));
+    let corrupt = |offset: usize| {
+        let mut log = log();
+        let mut batch = log[offset].to_vec();
+        batch[100] ^= 1;
+        log[offset] = batch.into();
+        log
+    };
+    let other = connect(&node, corrupt(1));
+    assert_eq!(unreadable(&node), [1]);
+    pass(&node, 10_000);
+    assert_eq!(unreadable(&node), [1], "both are corrupt in the same place");
+    other.0.replace(corrupt(2));
+    pass(&node, 60_000);
+    expect_intact(&node, "they are corrupt in different places");
+}

@@ -280,6 +280,7 @@ pub const SERVER: &[Layer] = &[
         &[
             "config",
             "event",
+            "fanout",
             "limits",
             "memory_budget",
             "protocol",

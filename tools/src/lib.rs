@@ -34,6 +34,8 @@ pub mod segment;
 #[cfg(feature = "simulate")]
 #[doc(hidden)]
 pub mod simulate;
+#[doc(hidden)]
+pub mod take_over;
 #[cfg_attr(doc, doc(hidden))]
 pub mod verify;
 #[cfg_attr(doc, doc(hidden))]

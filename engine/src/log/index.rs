@@ -125,7 +125,7 @@ impl<'a> OffsetIndex<'a> {
     }
 
     /// How many entries lie below `offset`, and so stay when the log is cut there.
-    fn count_below(&self, offset: Offset) -> usize {
+    pub(crate) fn count_below(&self, offset: Offset) -> usize {
         self.entries.partition_point(|entry| {
             self.base_offset + i64::from(decode_offset_entry(*entry).0) < offset
         })

@@ -1,6 +1,8 @@
 //! One segment of a log: still open (its newest bytes are in memory) or sealed (all on disk).
 
-use super::index::{IndexRules, SegmentIndex};
+use std::ops::Range;
+
+use super::index::{IndexRules, OffsetIndex, SegmentIndex};
 use super::tail::{BatchPosition, Tail};
 use super::transaction_index::AbortedTransaction;
 use crate::limits::CACHED_WRITE_BYTES;
@@ -24,6 +26,30 @@ pub struct SealedSegment {
 }
 
 impl SealedSegment {
+    /// Whether it stands for any of these offsets.
+    pub(crate) fn overlaps(&self, offsets: &Range<Offset>) -> bool {
+        self.base_offset.max(offsets.start) < self.next_offset.min(offsets.end)
+    }
+
+    /// A lower bound for the size of its batches within `offsets`. An index is needed only if the range cuts the segment.
+    pub(crate) fn bytes_at_least(
+        &self,
+        offsets: &Range<Offset>,
+        index: Option<OffsetIndex<'_>>,
+    ) -> u64 {
+        // Kafka's entries may stand for several batches, so only the next entry is certainly past an offset.
+        let from = match offsets.start <= self.base_offset {
+            true => Some(0),
+            false => index
+                .and_then(|it| Some(it.entry(it.count_below(offsets.start) + 1)?.position.into())),
+        };
+        let to = match offsets.end >= self.next_offset {
+            true => Some(self.bytes),
+            false => index.map(|it| it.lookup(offsets.end).position.into()),
+        };
+        from.zip(to).map_or(0, |(from, to)| to.saturating_sub(from))
+    }
+
     /// A segment without timestamps.
     #[cfg(test)]
     pub(crate) const fn for_test(base_offset: Offset, next_offset: Offset, bytes: u64) -> Self {

@@ -15,6 +15,7 @@ pub mod offsets;
 pub mod producer_snapshot;
 pub mod producers;
 pub mod reading;
+pub mod remote_producers;
 pub mod replacement;
 pub mod replication;
 pub mod retention;

@@ -5,6 +5,7 @@
 
 use super::Partition;
 use super::epochs::LeaderEpochs;
+use super::remote_producers::MissingSnapshot;
 use crate::log::partition_metadata::PartitionMetadata;
 use crate::log::segment::SealedSegment;
 use crate::topic_config::TopicConfig;
@@ -25,6 +26,8 @@ pub struct Tier {
     is_start_uncertain: bool,
     /// The remote tier has the local records before this offset.
     uploaded_end: Offset,
+    /// Set if recovery has not found the producers at the end of the remote part.
+    pub(crate) missing_snapshot: Option<MissingSnapshot>,
     saved: SavedTier,
     is_saving: bool,
 }
@@ -189,10 +192,10 @@ impl<W> Partition<W> {
 
     /// Notes which local records the remote tier has, and where its first segment begins.
     pub fn confirm_uploaded(&mut self, uploaded_end: Offset, remote_start: Option<Offset>) {
-        self.tier.uploaded_end = uploaded_end;
         if std::mem::take(&mut self.tier.is_start_uncertain) {
             self.advance_log_start(self.local_start().min(remote_start.unwrap_or(Offset::MAX)));
         }
+        self.tier.uploaded_end = if self.lacks_remote_producers() { 0 } else { uploaded_end };
     }
 
     /// Starts a save if one is due. A cleaning also writes `partition.metadata`, so the two exclude each other.
@@ -246,12 +249,13 @@ impl<W> Partition<W> {
         self.producers.expire(now_ms, expiration_ms, kept);
     }
 
-    /// Starts a new segment if the active one has waited too long for its upload. Returns whether it did.
+    /// Starts a new segment if the active one has waited too long for its upload, or a scan waits for it. Returns whether it did.
     pub fn roll_for_upload(&mut self, now_ms: TimestampMs) -> bool {
-        let Some(age_ms) = self.config.upload_roll_ms() else { return false };
+        let is_old = (self.config.upload_roll_ms().zip(self.unsealed_since_ms()))
+            .is_some_and(|(age_ms, since)| now_ms.saturating_sub(since) >= age_ms);
         let is_due = self.unrecoverable_tail.is_none()
             && self.open.len() == 1
-            && self.unsealed_since_ms().is_some_and(|since| now_ms.saturating_sub(since) >= age_ms);
+            && (is_old || self.is_roll_awaited());
         if is_due {
             self.roll();
         }

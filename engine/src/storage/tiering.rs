@@ -12,16 +12,19 @@ use crate::memory::{align_down, align_up};
 use crate::partition::epochs::{self, EpochStart, LeaderEpochs};
 use crate::partition::producer_snapshot;
 use crate::partition::producers::{ProducerSnapshotEntry, ProducerStates};
+use crate::partition::remote_producers::in_transaction;
 use crate::partition::tier::{SavedTier, TierSave};
 use crate::shard::event::{Event, StorageError};
 use crate::shard::tiering::job::{TieringJob, TieringResult, TieringWork};
 use crate::shard::tiering::{
-    FindAborted, LocalAborted, ReadSegment, SegmentExport, TieredLogError,
+    FindAborted, LocalAborted, MeasureRecords, ReadSegment, RestoreProducers, SegmentExport,
+    TieredLogError,
 };
 use crate::storage::open_files::log_path;
 use crate::storage::recovery::open_partition::{read_epochs, read_metadata, write_metadata};
 use crate::storage::scheduler::partition_dirs::PartitionDir;
-use crate::storage::write::seal::replace_file;
+use crate::storage::write::seal::{replace_file, write_producer_snapshot};
+use crate::storage::write::shared_flush::Flushes;
 use crate::storage::{Storage, corruption_error, read_error};
 use crate::types::Offset;
 
@@ -48,6 +51,12 @@ pub(crate) async fn run<E: Env>(
             TieringResult::Exported(reply, files.export(&segments, epochs).await)
         }
         TieringWork::Read(reply, call) => TieringResult::Read(reply, files.read(call).await),
+        TieringWork::Measure(reply, call, segments, bytes) => {
+            TieringResult::Measured(reply, files.measure(&call, &segments, bytes).await)
+        }
+        TieringWork::RestoreProducers(reply, call, segments) => {
+            TieringResult::RestoredProducers(reply, files.restore_producers(call, &segments).await)
+        }
         TieringWork::FindAborted(reply, call, found) => {
             TieringResult::FoundAborted(reply, files.find_aborted(&call, found).await)
         }
@@ -154,6 +163,14 @@ impl<E: Env> TieredFiles<'_, E> {
     ) -> Result<SegmentExport, TieredLogError> {
         let Self { storage, dir, index_rules } = *self;
         let segment = segments.last().ok_or(TieredLogError::Changed)?;
+        if let Some(range) = storage.0.corrupt_ranges.first_in(dir, segment.base_offset) {
+            let reason = format!(
+                "{range} (move the leadership to another replica, or run millrace-tools repair)"
+            );
+            return Err(
+                corruption_error("upload", &log_path(dir, segment.base_offset), reason).into()
+            );
+        }
         let (producers, _) = self.producers_after(segments).await?;
         let index = match storage.sealed_index(dir, segment.base_offset, segment.bytes).await? {
             Some(index) => index,
@@ -171,6 +188,68 @@ impl<E: Env> TieredFiles<'_, E> {
             producer_snapshot: producer_snapshot::encode(&producers).into(),
             epochs,
         })
+    }
+
+    async fn measure(
+        &self,
+        call: &MeasureRecords,
+        segments: &[SealedSegment],
+        mut bytes: u64,
+    ) -> Result<u64, TieredLogError> {
+        let Self { storage, dir, .. } = *self;
+        let metadata = read_metadata(storage, dir).await?.ok_or(TieredLogError::Changed)?;
+        if metadata.is_compacted || metadata.gaps_end > Some(call.offsets.start) {
+            return Ok(0);
+        }
+        for segment in segments {
+            if storage.0.corrupt_ranges.first_in(dir, segment.base_offset).is_none() {
+                let index = storage.sealed_index(dir, segment.base_offset, segment.bytes).await?;
+                bytes +=
+                    segment.bytes_at_least(&call.offsets, index.as_ref().map(|it| it.offsets()));
+            }
+        }
+        Ok(bytes)
+    }
+
+    /// Rewrites what recovery has derived without the open transactions of `call`. The missing snapshot comes last, because without it the
+    /// next start repeats this.
+    async fn restore_producers(
+        &self,
+        call: RestoreProducers,
+        segments: &[SealedSegment],
+    ) -> Result<Vec<ProducerSnapshotEntry>, TieredLogError> {
+        let Self { storage, dir, index_rules } = *self;
+        let write = async |offset, entries: &[ProducerSnapshotEntry]| {
+            let snapshot = Some((offset, producer_snapshot::encode(entries).into()));
+            write_producer_snapshot(storage, dir, snapshot, &Flushes::default()).await
+        };
+        let (mut producers, mut rest) =
+            (storage.load_producers(&call.producers), call.producers.clone());
+        // The job that completes the files of the last segment may still run.
+        drop(dir.sealed_files.lock().await);
+        for segment in segments {
+            if in_transaction(&rest).next().is_none() {
+                break;
+            }
+            if dir.is_removed() || storage.is_stopping() {
+                return Err(TieredLogError::Changed);
+            }
+            let (base, next) = (segment.base_offset, segment.next_offset);
+            let aborted =
+                storage.scan_sealed(dir, index_rules, segment, &mut producers).await?.aborted;
+            dir.transaction_indexes.insert_unwritten(base, &aborted);
+            storage.write_transaction_index(dir, base, &aborted, true).await?;
+            write(next, &producers.snapshot()).await?;
+            rest.retain(|it| {
+                let current =
+                    producers.get(it.producer_id).and_then(|it| it.transaction_first_offset());
+                it.transaction_first_offset.is_none() || it.transaction_first_offset == current
+            });
+        }
+        if in_transaction(&rest).next().is_none() {
+            unless_full(write(call.offset, &call.producers).await)?;
+        }
+        Ok(rest)
     }
 
     async fn read(&self, call: ReadSegment) -> Result<Bytes, TieredLogError> {

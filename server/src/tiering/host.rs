@@ -104,6 +104,10 @@ impl<E: Env> Host for BrokerHost<E> {
         &self.broker.cluster_id
     }
 
+    fn is_single_node(&self) -> bool {
+        self.broker.config.cluster.is_none()
+    }
+
     fn settings(&self) -> TieringSettings {
         let config = self.broker.current_config();
         let current = config.tiering.as_ref().map_or(self.initial_settings, |it| it.settings);

@@ -24,6 +24,9 @@ pub enum TieringError {
     /// This cluster may not write to the store.
     #[error("{0}")]
     NotOwner(String),
+    /// This cluster may not write to the store until the objects are there, or an operator has taken it over.
+    #[error("{0}")]
+    NotAdmitted(String),
     /// A log, a controller or a thread cannot do its part now.
     #[error("{0}")]
     Unavailable(String),

@@ -66,6 +66,8 @@ pub trait Host {
     fn node_id(&self) -> NodeId;
     /// `cluster.id`.
     fn cluster_id(&self) -> &str;
+    /// Whether this node is its own controller, without a quorum.
+    fn is_single_node(&self) -> bool;
     /// The current settings.
     fn settings(&self) -> TieringSettings;
     /// Tells the settings of brokers whose values clients cannot describe. They stay out of the bucket too.

@@ -31,7 +31,7 @@ impl Job {
         match &result {
             Ok(_) | Err(TieringError::Log(TieredLogError::Changed)) => self.failures.set(0),
             // The lease has logged it.
-            Err(TieringError::NotOwner(_)) => self.failures.set(1),
+            Err(TieringError::NotOwner(_) | TieringError::NotAdmitted(_)) => self.failures.set(1),
             Err(error) => {
                 let earlier = self.failures.replace(self.failures.get() + 1);
                 // Any election can make these fail once.

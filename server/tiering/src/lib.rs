@@ -8,6 +8,7 @@ pub mod checkpoint;
 mod error;
 mod expiry;
 mod foreign_prefix;
+pub mod holder;
 pub mod host;
 mod job;
 mod local_log;
@@ -26,6 +27,7 @@ mod test_host;
 #[cfg(test)]
 mod test_log;
 mod upload;
+mod wrong_place;
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -46,6 +48,7 @@ pub struct Tiering {
     config: StoreConfig,
     catalog: Rc<Catalog>,
     ownership: ownership::Ownership,
+    standing: holder::Standing,
     reads: read::Reads,
     stats: RefCell<TieringStats>,
 }
@@ -56,6 +59,7 @@ impl Tiering {
         Rc::new(Self {
             catalog: Catalog::new(Rc::clone(&host)),
             ownership: ownership::Ownership::default(),
+            standing: holder::Standing::default(),
             reads: read::Reads::new(&host, &config),
             stats: RefCell::default(),
             host,

@@ -1,7 +1,7 @@
 //! The object that names the only cluster that may write below `key.prefix`.
 //!
 //! A broker that has read its own cluster id there may write for the duration of a lease. A restore replaces the object, and then
-//! waits for that long.
+//! waits for that long. Every write and every deletion, also that of a local segment, begins with [`ensure`].
 
 use std::cell::{Cell, RefCell};
 
@@ -11,8 +11,14 @@ use millrace_store::{Condition, ErrorKind, Store, StoreError, Version};
 use serde::{Deserialize, Serialize};
 
 use crate::checkpoint::identity;
+use crate::holder::{self, Holder};
+use crate::settings::TieringSettings;
 use crate::slots::Slots;
-use crate::{Tiering, TieringError};
+use crate::{Tiering, TieringError, foreign_prefix, wrong_place};
+
+#[cfg(test)]
+#[path = "ownership_tests.rs"]
+mod tests;
 
 /// The key of the object, after the prefix.
 pub const NAME: &str = "millrace/owner.json";
@@ -38,6 +44,13 @@ pub struct Owner {
 }
 
 impl Owner {
+    /// The first owner of a prefix.
+    #[must_use]
+    pub fn new(cluster_id: &str, settings: &TieringSettings) -> Self {
+        let (cluster_id, lease_ms) = (cluster_id.to_owned(), lease_ms(settings));
+        Self { cluster_id, restored_from: None, is_unused: false, lease_ms }
+    }
+
     /// The cluster whose checkpoints describe the objects.
     #[must_use]
     pub fn last_writer(&self) -> &str {
@@ -90,12 +103,14 @@ pub(crate) struct Ownership {
     valid_until: Cell<Nanos>,
     renewals: Slots,
     is_claimed: Cell<bool>,
+    has_current_image: Cell<bool>,
 }
 
 /// Checks that this broker may write to the store now, and claims a prefix that has no owner.
 ///
 /// # Errors
-/// The owner cannot be read, or is another cluster. The latter lasts until the broker restarts.
+/// The owner cannot be read, the place is not provably that of this cluster, or it belongs to another one. The last of these lasts until the
+/// broker restarts.
 pub(crate) async fn ensure(tiering: &Tiering) -> Result<(), TieringError> {
     let (host, lease) = (&tiering.host, &tiering.ownership);
     let _slot = lease.renewals.take_one_of(1).await;
@@ -106,6 +121,14 @@ pub(crate) async fn ensure(tiering: &Tiering) -> Result<(), TieringError> {
             Err(TieringError::NotOwner(reason)) => {
                 tracing::error!("this broker uploads and deletes no remote segments: {reason}");
                 Nanos::NEVER
+            }
+            Err(TieringError::NotAdmitted(reason)) => {
+                if !matches!(*lease.problem.borrow(), Some(TieringError::NotAdmitted(_))) {
+                    tracing::error!(
+                        "this broker uploads and deletes no segments of tiered topics: {reason}"
+                    );
+                }
+                host.now().plus_ms(lease_ms(&host.settings()))
             }
             Err(_) => host.now().plus_ms(RETRY_MS),
         });
@@ -119,6 +142,11 @@ pub(crate) async fn ensure(tiering: &Tiering) -> Result<(), TieringError> {
 /// Returns the end of a new lease.
 async fn renew(tiering: &Tiering) -> Result<Nanos, TieringError> {
     let (host, store, prefix) = (&tiering.host, &*tiering.store, &tiering.config.key_prefix);
+    // The metadata on the disk of a copy are those of the original.
+    if !host.is_single_node() && !tiering.ownership.has_current_image.get() {
+        host.barrier().await?;
+        tiering.ownership.has_current_image.set(true);
+    }
     let mut began = host.now();
     let mut found = Owner::read(store, prefix).await?;
     if found.as_ref().is_none_or(|(owner, _)| {
@@ -127,6 +155,9 @@ async fn renew(tiering: &Tiering) -> Result<Nanos, TieringError> {
         claim(tiering, found).await?;
         began = host.now();
         found = Owner::read(store, prefix).await?;
+    }
+    if found.as_ref().is_some_and(|(it, _)| it.cluster_id == host.cluster_id() && !it.is_unused) {
+        holder::keep(tiering, false).await?;
     }
     match found.map(|(owner, _)| owner) {
         Some(owner) if owner.cluster_id != host.cluster_id() => {
@@ -149,24 +180,31 @@ async fn claim(tiering: &Tiering, found: Option<(Owner, Version)>) -> Result<(),
     identity::check(tiering, found.as_ref().map_or(host.cluster_id(), |(it, _)| it.last_writer()))
         .await?;
     let (owner, condition) = match found {
-        Some((owner, _)) if !owner.is_unused => return Ok(()),
+        Some((owner, _)) if !owner.is_unused => {
+            let (holder, _) = Holder::read(&**store, &config.key_prefix, host.cluster_id()).await?;
+            if !holder.is_some_and(|it| it.is_taken_over) {
+                wrong_place::check(tiering, true).await?;
+            }
+            return Ok(());
+        }
         Some((owner, version)) => {
             (Owner { is_unused: false, ..owner }, Condition::Matches(version))
         }
         None => {
-            crate::foreign_prefix::check(tiering).await?;
-            let lease_ms = host.settings().task_interval_ms.clamp(LEASE_MS_MIN, LEASE_MS_MAX);
-            let cluster_id = host.cluster_id().to_owned();
-            (
-                Owner { cluster_id, restored_from: None, is_unused: false, lease_ms },
-                Condition::Absent,
-            )
+            foreign_prefix::check(tiering).await?;
+            wrong_place::check(tiering, false).await?;
+            (Owner::new(host.cluster_id(), &host.settings()), Condition::Absent)
         }
     };
+    holder::keep(tiering, true).await?;
     match owner.write(&**store, &config.key_prefix, condition).await {
         Err(error) if error.kind != ErrorKind::Conflict => Err(error.into()),
         _ => Ok(()),
     }
+}
+
+fn lease_ms(settings: &TieringSettings) -> u64 {
+    settings.task_interval_ms.clamp(LEASE_MS_MIN, LEASE_MS_MAX)
 }
 
 fn refusal(owner: &Owner, own_id: &str, location: &str) -> TieringError {

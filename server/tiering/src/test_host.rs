@@ -39,7 +39,7 @@ type CallHandler = Box<dyn FnMut(Call) -> Reply>;
 pub(crate) struct TestHost {
     sim: Sim,
     env: SimEnv,
-    image: RefCell<Arc<MetadataImage>>,
+    pub image: RefCell<Arc<MetadataImage>>,
     on_call: RefCell<Option<CallHandler>>,
     pub settings: Cell<TieringSettings>,
     /// The batches of each partition, by the offset after them.
@@ -48,6 +48,7 @@ pub(crate) struct TestHost {
     /// Counts the requests to leaders.
     pub requests: Cell<usize>,
     pub are_leaders_down: Cell<bool>,
+    pub is_single_node: Cell<bool>,
 }
 
 pub(crate) fn tiering(host: &Rc<TestHost>, store: Rc<dyn Store>) -> Rc<Tiering> {
@@ -68,6 +69,7 @@ impl TestHost {
             files: RefCell::default(),
             requests: Cell::new(0),
             are_leaders_down: Cell::new(false),
+            is_single_node: Cell::new(false),
         })
     }
 
@@ -149,6 +151,10 @@ impl Host for TestHost {
 
     fn cluster_id(&self) -> &str {
         "cluster"
+    }
+
+    fn is_single_node(&self) -> bool {
+        self.is_single_node.get()
     }
 
     fn settings(&self) -> TieringSettings {

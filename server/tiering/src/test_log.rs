@@ -7,6 +7,7 @@ use bytes::Bytes;
 use millrace_engine::log::segment::SealedSegment;
 use millrace_engine::partition::epochs::{EpochStart, LeaderEpochs};
 use millrace_engine::partition::offsets::LogOffsets;
+use millrace_engine::partition::producers::ProducerSnapshotEntry;
 use millrace_engine::record::builder::{BatchOptions, single_record};
 use millrace_engine::shard::tiering::{LogVersion, TieredLog};
 use millrace_engine::topic_config::TopicConfig;
@@ -63,6 +64,7 @@ pub(crate) fn log(starts: &[(LeaderEpoch, Offset)], bases: &[Offset]) -> TieredL
         local_bytes: sealed(bases[0]..end).bytes,
         unsealed_since_ms: None,
         has_transactions: false,
+        lacks_remote_producers: false,
     }
 }
 
@@ -98,5 +100,19 @@ pub(crate) fn unfinished(starts: &[(LeaderEpoch, Offset)], end: Offset) -> Remot
         id: Uuid(1_000 + end as u128),
         state: SegmentState::CopyStarted,
         ..finished(starts, end)
+    }
+}
+
+pub(crate) fn producer(
+    producer_id: i64,
+    transaction_first_offset: Option<Offset>,
+) -> ProducerSnapshotEntry {
+    ProducerSnapshotEntry {
+        producer_id,
+        epoch: 0,
+        batch: None,
+        last_timestamp: 0,
+        coordinator_epoch: -1,
+        transaction_first_offset,
     }
 }

@@ -34,6 +34,7 @@ from . import tiered_losses  # noqa: F401
 from . import tiered_reads  # noqa: F401
 from . import tiered_neighbours  # noqa: F401
 from . import tiered_store  # noqa: F401
+from . import tiered_take_over  # noqa: F401
 from . import tiered_operations  # noqa: F401
 from . import tiered_upload  # noqa: F401
 from . import tiered_bench  # noqa: F401

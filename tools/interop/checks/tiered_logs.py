@@ -15,6 +15,7 @@ from . import confluent, controllers
 from .backup import ALTER_REPLICA_LOG_DIRS
 from .confluent import until
 from .corruption import tools
+from .tiered_take_over import take_over
 from .tiered_upload import SECONDS, SETTINGS, Topic
 from .wire import Connection, array, string
 
@@ -72,11 +73,12 @@ def offline(context: Context) -> None:
         tools(context, "restore", backup, "--to", data, code=0)
         broker.start()
         topic.verify(5)
+        take_over(context, broker, "--force")
         broker.stop()
 
         # KAFKA-16146
         expect("\norders 0 5\n" in (data / "log-start-offset-checkpoint").read_text(), "Kafka would not find the log start")
-        for file in data.glob("millrace-*"):
+        for file in set(data.glob("millrace-*")) - {data / "millrace-bucket-tokens"}:
             file.unlink()
         for file in data.glob("*/partition.metadata"):
             file.write_text("\n".join(file.read_text().splitlines()[:2]))
@@ -158,6 +160,7 @@ def backup_during_commit(context: Context) -> None:
         shutil.rmtree(broker.data)
         tools(context, "restore", context.work / "whole", "--to", broker.data, code=0)
         broker.start()
+        take_over(context, broker, "--force")
         free_disk()
         found = [[value for _, value in confluent.read_partitions(context, name, 1)[0] if len(value) < 10] for name in ("orders", "plain")]
         expect(found == [[b"earlier"]] * 2, f"the topics have {found}")

@@ -15,6 +15,7 @@ from .confluent import until
 from .disks import Filler, expect_acknowledged
 from .startup import wait_for_log
 from .tiered_logs import ENABLE, OPTIONS, UNTIERED, settings
+from .tiered_take_over import take_over
 from .tiered_upload import OFF, SECONDS, SETTINGS, TIERED, Topic
 
 CATALOG = "__remote_log_metadata"
@@ -96,6 +97,7 @@ def shortened_log(context: Context) -> None:
         shutil.rmtree(broker.data)
         copy.rename(broker.data)
         broker.start()
+        take_over(context, broker, "--force")
         topic.produce(3)
         until(lambda: topic.local(broker.data) == [40], "the new segments stay on the disk", SECONDS)
         topic.verify()
@@ -149,7 +151,7 @@ def recovered_quorum(context: Context) -> None:
         copy.rename(survivor.data / controllers.METADATA)
         controllers.recover_quorum(survivor, "--execute")
         cluster.start()
-        old.leader()
+        take_over(context, old.leader(), "--force")
         new = Topic(context, None, "new", replicas=3)
         new.produce(2)
         new.wait_for_local_retention(survivor.data)
@@ -170,6 +172,7 @@ def missed_end(context: Context) -> None:
             shutil.rmtree(node.data / controllers.METADATA)
         controllers.recover_quorum(cluster.nodes[0], "--execute")
         controllers.wait_for_voters(cluster.start())
+        take_over(context, cluster.nodes[0], "--force")
         topic, absent = Topic(context, None, "orders", replicas=3), cluster.nodes[2]
         topic.produce(3)
         topic.wait_for_local_retention(absent.data)
@@ -199,6 +202,7 @@ def recovered_twice(context: Context) -> None:
             shutil.copytree(copy, controller.data)
             controllers.recover_quorum(controller, "--execute")
             cluster.start()
+            take_over(context, broker, "--force")
         recover()
         switched.alter(ENABLE)
         for topic in switched, Topic(context, None, "lost"):

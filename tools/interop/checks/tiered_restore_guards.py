@@ -11,6 +11,7 @@ from .confluent import until
 from .controllers import OPTIONS
 from .tiered_restore import FAST, TIERED, command, execute, expect_refusal, lose, read, restore, rows, single_node
 from .tiered_restore_cases import produce, tool, wait_until_saved
+from .tiered_take_over import take_over
 
 
 @check("tiered restore: a backup that has run neither hides nor deletes later uploads", long=True, **OPTIONS)
@@ -40,6 +41,7 @@ def started_backup(context: Context) -> None:
         # The second start has a later leader epoch than the original.
         node.start().stop()
         node.start()
+        take_over(context, node, "--force")
         wait_until_saved(context, "orders")
         report = restore(node)
         expect(rows(report, "orders")[0]["end_offset"] == 3, f"the uploads do not return: {report}")

@@ -2,7 +2,11 @@
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+
+use millrace_engine::metadata::controller::topic_name::REMOTE_LOG_METADATA;
+use millrace_tiering::holder::{TOKEN_FILE, tokens_of_copy};
 
 use super::controller::assign_directory_id;
 use super::manifest::{Checksum, FileName, Manifest, log_dir_path};
@@ -11,6 +15,7 @@ use super::source::open_if_present;
 use super::target::{Targets, restrict_like};
 use super::transactions::{self, Repairs};
 use super::{Options, Summary};
+use crate::directory::random_uuid;
 use crate::quantity::quantity;
 
 /// Verifies every file of a backup, and finds the problems that a restore would report.
@@ -53,11 +58,29 @@ pub fn restore(
         let repairs = find_repairs(&manifest, log_dirs)?;
         repairs.apply(&mut output)?;
         assign_directory_id(&mut output, &log_dirs[0])?;
+        withhold_bucket(&mut output)?;
         output.finish().map(|_| repairs)
     };
     let repairs = copy().map_err(|error| targets.discard(&error))?;
     targets.release()?;
     Ok(summary(&manifest, repairs))
+}
+
+/// Keeps a single node with tiered storage from writing to the bucket of its original, which may still run.
+fn withhold_bucket(output: &mut Output<'_>) -> io::Result<()> {
+    let (name, text) =
+        (FileName { log_dir: 0, path: TOKEN_FILE.to_owned() }, tokens_of_copy(random_uuid().0));
+    let files = output.written().1;
+    if files.contains_key(&name) {
+        output.edit(&name, |file| {
+            file.set_len(0).and_then(|()| file.write_all_at(text.as_bytes(), 0))
+        })?;
+    } else if files.keys().any(|it| it.path.starts_with(REMOTE_LOG_METADATA)) {
+        let mut file = output.create(&name)?;
+        file.write(text.as_bytes());
+        file.finish(None)?;
+    }
+    Ok(())
 }
 
 /// Examines the transactions in the verified files of a backup, unless the backup has cut them.

@@ -29,6 +29,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use millrace::config::BrokerConfig;
+use millrace::config::tiering::TieringConfig;
 use millrace_engine::types::{NodeId, TimestampMs, Uuid};
 use millrace_store::{Condition, ErrorKind, StoreClient, StoreError};
 use millrace_tiering::ownership::{self, Owner};
@@ -44,7 +45,7 @@ use self::retrying_store::RetryingStore;
 use crate::backup::output::sleep;
 
 /// A cluster that has written a checkpoint within this many intervals counts as running.
-const SILENT_INTERVALS_MIN: i64 = 3;
+pub(crate) const SILENT_INTERVALS_MIN: i64 = 3;
 
 /// What the operator has chosen. Only the first node uses it.
 #[derive(Debug, Clone, Default)]
@@ -83,6 +84,16 @@ fn refuse<T>(text: impl Into<String>) -> Result<T> {
     Err(RestoreError::Refused(text.into()))
 }
 
+pub(crate) fn tiering_of(config: &BrokerConfig) -> Result<&TieringConfig> {
+    let Some(tiering) = &config.tiering else {
+        return refuse(millrace::config::tiering::refusal(config).map_or_else(
+                || "the configuration has no bucket: set remote.log.storage.system.enable and rsm.config.*".to_owned(),
+                |problem| problem.to_string(),
+            ));
+    };
+    Ok(tiering)
+}
+
 /// The restore of one node.
 pub struct Restore<'a> {
     config: &'a BrokerConfig,
@@ -94,12 +105,7 @@ pub struct Restore<'a> {
 impl<'a> Restore<'a> {
     /// Prepares the client of the store. `print` gets lines about the progress.
     pub fn new(config: &'a BrokerConfig, options: Options, print: fn(&str)) -> Result<Self> {
-        let Some(tiering) = &config.tiering else {
-            return refuse(millrace::config::tiering::refusal(config).map_or_else(
-                || "the configuration has no bucket: set remote.log.storage.system.enable and rsm.config.*".to_owned(),
-                |problem| problem.to_string(),
-            ));
-        };
+        let tiering = tiering_of(config)?;
         let bucket = Bucket {
             store: RetryingStore::new(StoreClient::start(&tiering.store)?, Progress::new(print)),
             config: tiering.store.clone(),

@@ -8,7 +8,7 @@ use millrace_engine::boot::replace_file;
 use millrace_engine::log::file_names::{FileKind, LogFileName, METADATA_TOPIC};
 use millrace_engine::log::missing_partitions::MissingPartition;
 use millrace_engine::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
-use millrace_engine::types::{Generation, LogId, Offset};
+use millrace_engine::types::{Generation, LogId};
 use millrace_engine::wal::replay::RedoByPartition;
 
 use super::Summary;
@@ -50,11 +50,12 @@ pub(super) fn repair_missing(
             .iter()
             .find(|files| files.path == path)
             .and_then(|files| files.metadata().ok());
-        let tiered =
-            stored.filter(|it| it.is_tiered && it.topic_id == missing.log.partition.topic_id);
-        let remote_start = tiered.map(|metadata| log_start(dir, missing.log, &metadata));
-        create_empty_log(&path, &missing, remote_start, seed)
-            .map_err(|error| with_path(&path, &error))?;
+        let topic_id = missing.log.partition.topic_id;
+        let mut old = stored
+            .filter(|it| it.topic_id == topic_id)
+            .unwrap_or(PartitionMetadata::new(topic_id, 0));
+        old.log_start = Some(log_start(dir, missing.log, &old).min(end)).filter(|start| *start > 0);
+        create_empty_log(&path, &missing, &old, seed).map_err(|error| with_path(&path, &error))?;
         File::open(&dir.path)?.sync_all()?;
         writeln!(out, "{name}: created an empty log that continues at offset {end}")?;
         summary.repaired_ranges += 1;
@@ -81,7 +82,7 @@ fn without_segments(dir: &LogDirectory, redo: &RedoByPartition) -> Vec<MissingPa
 fn create_empty_log(
     path: &Path,
     missing: &MissingPartition,
-    remote_start: Option<Offset>,
+    old: &PartitionMetadata,
     seed: u64,
 ) -> io::Result<()> {
     fs::create_dir_all(path)?;
@@ -91,9 +92,11 @@ fn create_empty_log(
     // Redo records and checkpoints of the lost log do not apply to another generation. 0 is that of Kafka's logs.
     let generation = Generation::try_from(seed >> 32).unwrap_or_default() | 1;
     let metadata = PartitionMetadata {
-        is_tiered: remote_start.is_some(),
-        log_start: remote_start,
-        lost_end: remote_start.map(|_| missing.end_offset),
+        is_tiered: old.is_tiered,
+        tiered_recovery: old.tiered_recovery,
+        log_start: old.log_start,
+        // Without the old file, only the broker knows whether the log is tiered.
+        lost_end: Some(missing.end_offset),
         ..PartitionMetadata::new(missing.log.partition.topic_id, generation)
     };
     replace_file(path, PARTITION_METADATA, metadata.to_text())

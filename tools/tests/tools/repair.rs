@@ -207,6 +207,8 @@ fn missing_partition_continues_at_its_old_end_only_if_the_loss_is_accepted() {
     );
     let names: Vec<_> = partition_files(&test_log_dir).into_keys().collect();
     assert_eq!(names, ["00000000000000000040.log", "partition.metadata"]);
+    let metadata = fs::read_to_string(test_log_dir.partition_dir().join(PARTITION_METADATA));
+    assert!(metadata.unwrap().contains("millrace.lost.end: 40"), "the topic may be tiered");
     assert_eq!(run_repair(&test_log_dir, true).0, Summary::default());
 }
 

@@ -9,6 +9,7 @@ use crate::log::segment::SealedSegment;
 use crate::log::transaction_index::AbortedTransaction;
 use crate::partition::epochs::LeaderEpochs;
 use crate::partition::offsets::LogOffsets;
+use crate::partition::producers::ProducerSnapshotEntry;
 use crate::shard::call::{Call, Reply};
 use crate::shard::event::StorageError;
 use crate::topic_config::TopicConfig;
@@ -52,6 +53,8 @@ tiering_calls! {
     DescribeLog -> Result<Box<TieredLog>, TieredLogError>,
     ExportSegment -> Result<SegmentExport, TieredLogError>,
     ReadSegment -> Result<Bytes, TieredLogError>,
+    MeasureRecords -> Result<u64, TieredLogError>,
+    RestoreProducers -> Result<bool, TieredLogError>,
     ConfirmUploaded -> Result<(), TieredLogError>,
     RaiseLogStart -> Result<Offset, TieredLogError>,
     FindAborted -> Result<LocalAborted, TieredLogError>,
@@ -108,6 +111,8 @@ pub struct TieredLog {
     pub is_leader: bool,
     /// Whether the log has had transactional producers while it was tiered.
     pub has_transactions: bool,
+    /// Whether the log waits for [`RestoreProducers`].
+    pub lacks_remote_producers: bool,
     /// The offsets. The log start includes the remote part.
     pub offsets: LogOffsets,
     /// The first offset that is served from this disk. It is never below the log start.
@@ -129,6 +134,7 @@ pub struct TieredLog {
 }
 
 /// Returns the files that accompany a sealed segment, which has to end at or below the last stable offset. Missing ones are rebuilt.
+/// Fails if records of the segment are corrupt or missing, because an upload stands for all its offsets.
 #[derive(Debug, Clone, Copy)]
 pub struct ExportSegment {
     /// The log.
@@ -163,6 +169,27 @@ pub struct ReadSegment {
     pub position: u64,
     /// Maximum size of the piece, which may be shorter.
     pub bytes_max: usize,
+}
+
+/// Returns a size in bytes that every complete copy of some local records has at least. It is 0 if compaction may have thinned a copy.
+#[derive(Debug, Clone)]
+pub struct MeasureRecords {
+    /// The log.
+    pub log: LogVersion,
+    /// The offsets of the records.
+    pub offsets: Range<Offset>,
+}
+
+/// Gives a log the producers at the end of its remote part. The reply is false if the call has to be repeated, because the markers of
+/// their open transactions are not in sealed segments yet.
+#[derive(Debug, Clone)]
+pub struct RestoreProducers {
+    /// The log.
+    pub log: LogVersion,
+    /// [`TieredLog::local_start`].
+    pub offset: Offset,
+    /// The snapshot at that offset.
+    pub producers: Vec<ProducerSnapshotEntry>,
 }
 
 /// Tells a replica what the remote tier has, and applies local retention. It replaces earlier confirmations, also higher ones.

@@ -28,6 +28,7 @@ impl TieredLog {
             is_tiered: log.tier.is_on(),
             is_leader: log.is_leader(),
             has_transactions: log.producers.has_transactions(),
+            lacks_remote_producers: log.lacks_remote_producers(),
             offsets: log.offsets,
             local_start: log.local_start(),
             settled_start: log.settled_start(),

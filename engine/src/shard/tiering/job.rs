@@ -6,12 +6,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::call::{
-    ExportSegment, FindAborted, LocalAborted, LogVersion, ReadSegment, SegmentExport,
-    TieredLogError,
+    ExportSegment, FindAborted, LocalAborted, LogVersion, MeasureRecords, ReadSegment,
+    RestoreProducers, SegmentExport, TieredLogError,
 };
 use crate::log::index::IndexRules;
 use crate::log::segment::SealedSegment;
 use crate::partition::epochs::LeaderEpochs;
+use crate::partition::producers::ProducerSnapshotEntry;
 use crate::partition::tier::{SavedTier, TierSave};
 use crate::shard::call::ReplyTo;
 
@@ -37,6 +38,10 @@ pub enum TieringWork {
     Export(ReplyTo<ExportSegment>, Vec<SealedSegment>, LeaderEpochs),
     /// Read a piece of a segment.
     Read(ReplyTo<ReadSegment>, ReadSegment),
+    /// Add the size of the records in these sealed segments to that of those in open ones.
+    Measure(ReplyTo<MeasureRecords>, MeasureRecords, Vec<SealedSegment>, u64),
+    /// Correct the transaction indexes and snapshots of these segments. The list begins with the first local segment.
+    RestoreProducers(ReplyTo<RestoreProducers>, RestoreProducers, Vec<SealedSegment>),
     /// Add the aborted transactions of sealed segments to those of open ones.
     FindAborted(ReplyTo<FindAborted>, FindAborted, LocalAborted),
 }
@@ -50,6 +55,13 @@ pub enum TieringResult {
     Exported(ReplyTo<ExportSegment>, Result<SegmentExport, TieredLogError>),
     /// Of [`TieringWork::Read`].
     Read(ReplyTo<ReadSegment>, Result<Bytes, TieredLogError>),
+    /// Of [`TieringWork::Measure`].
+    Measured(ReplyTo<MeasureRecords>, Result<u64, TieredLogError>),
+    /// Of [`TieringWork::RestoreProducers`]: the producers, without those whose transactions have ended in the segments.
+    RestoredProducers(
+        ReplyTo<RestoreProducers>,
+        Result<Vec<ProducerSnapshotEntry>, TieredLogError>,
+    ),
     /// Of [`TieringWork::FindAborted`].
     FoundAborted(ReplyTo<FindAborted>, Result<LocalAborted, TieredLogError>),
 }

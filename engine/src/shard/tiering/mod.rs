@@ -54,6 +54,8 @@ impl<'a> TieredLogs<'a> {
                 }
                 _ => caller.of(&call).with(Err(TieredLogError::Changed)),
             },
+            TieringCall::MeasureRecords(call) => self.measure(caller.of(&call), call),
+            TieringCall::RestoreProducers(call) => self.restore_producers(caller.of(&call), call),
             TieringCall::ConfirmUploaded(call) => caller.of(&call).with(self.confirm(call)),
             TieringCall::RaiseLogStart(call) => return self.raise(caller.of(&call), call),
             TieringCall::FindAborted(call) => self.find_aborted(caller.of(&call), call),
@@ -68,6 +70,13 @@ impl<'a> TieredLogs<'a> {
             TieringResult::Saved(result) => return self.on_saved(version.partition, result),
             TieringResult::Exported(reply, result) => reply.with(valid.and(result)),
             TieringResult::Read(reply, result) => reply.with(valid.and(result)),
+            TieringResult::Measured(reply, result) => reply.with(valid.and(result)),
+            TieringResult::RestoredProducers(reply, result) => {
+                reply.with(self.log(version).and_then(|log| {
+                    log.finish_producer_scan(result?);
+                    Ok(!log.lacks_remote_producers())
+                }))
+            }
             TieringResult::FoundAborted(reply, result) => reply.with(valid.and(result)),
         };
         self.effects.push(effect);
@@ -163,6 +172,7 @@ impl<'a> TieredLogs<'a> {
     fn export(&mut self, reply: ReplyTo<ExportSegment>, call: ExportSegment) -> Effect {
         if !self.is_frozen(call.log.partition)
             && let Ok(log) = self.log(call.log)
+            && !log.lacks_remote_producers()
             && let Some(segments) = log.segments_through(&call.segment)
         {
             let mut epochs = log.epochs.clone();
@@ -170,6 +180,39 @@ impl<'a> TieredLogs<'a> {
             return run(log, TieringWork::Export(reply, segments.to_vec(), epochs));
         }
         reply.with(Err(TieredLogError::Changed))
+    }
+
+    fn measure(&mut self, reply: ReplyTo<MeasureRecords>, call: MeasureRecords) -> Effect {
+        let Ok(log) = self.log(call.log) else { return reply.with(Err(TieredLogError::Changed)) };
+        let open = log
+            .open_segments()
+            .map(|it| it.to_sealed().bytes_at_least(&call.offsets, Some(it.index.offsets())));
+        let sealed = log.sealed().iter().filter(|it| it.overlaps(&call.offsets));
+        let (bytes, sealed) = (open.sum(), sealed.copied().collect());
+        run(log, TieringWork::Measure(reply, call, sealed, bytes))
+    }
+
+    fn restore_producers(
+        &mut self,
+        reply: ReplyTo<RestoreProducers>,
+        call: RestoreProducers,
+    ) -> Effect {
+        let is_frozen = self.is_frozen(call.log.partition);
+        match self.log(call.log) {
+            Ok(log)
+                if !is_frozen
+                    && log.lacks_remote_producers()
+                    && log.local_start() == call.offset =>
+            {
+                match log.begin_producer_scan(&call.producers) {
+                    Some(segments) => {
+                        run(log, TieringWork::RestoreProducers(reply, call, segments))
+                    }
+                    None => reply.with(Ok(false)),
+                }
+            }
+            _ => reply.with(Err(TieredLogError::Changed)),
+        }
     }
 
     fn confirm(&mut self, call: ConfirmUploaded) -> Result<(), TieredLogError> {
@@ -208,6 +251,7 @@ impl<'a> TieredLogs<'a> {
 
     fn find_aborted(&mut self, reply: ReplyTo<FindAborted>, call: FindAborted) -> Effect {
         match self.log(call.log) {
+            Ok(log) if log.lacks_remote_producers() => reply.with(Err(TieredLogError::Changed)),
             Ok(log) => {
                 let aborted = log.recently_aborted(call.offsets.clone());
                 let found = LocalAborted { aborted, local_start: log.local_start() };

@@ -109,6 +109,11 @@ impl CorruptRanges {
         self.segments.borrow().values().map(|segment| segment.ranges.len() as u64).sum()
     }
 
+    /// The first corrupt range of a segment.
+    pub fn first_in(&self, dir: &PartitionDir, segment: Offset) -> Option<CorruptRange> {
+        self.segments.borrow().get(&(dir.incarnation, segment))?.ranges.first().cloned()
+    }
+
     /// Returns the readable range that contains `offset`, in a segment whose content ends at `to`. Fails if
     /// the offset is in a corrupt range.
     pub fn readable_range(

@@ -150,7 +150,7 @@ async fn open_dir<E: Env>(
     let stated = StatedLog::new(&metadata, &open);
     let mut recovered = recover(storage, dir, &mut metadata, &listing, open, flushes).await?;
     drop(permit);
-    recovered.tier = recovered_tier(is_tiered, &metadata, &recovered);
+    recovered.tier = recovered_tier(storage, dir, is_tiered, &metadata, &recovered).await?;
     // If the end of the log is corrupt, nothing was cut yet. The next start tries again.
     if (metadata.pending_change.is_some() || stated.exceeds(&recovered))
         && recovered.unrecoverable_tail.is_none()

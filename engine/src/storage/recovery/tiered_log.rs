@@ -9,6 +9,7 @@ use crate::log::partition_metadata::{LogChange, PartitionMetadata};
 use crate::memory::align_up;
 use crate::partition::RecoveredLog;
 use crate::partition::epochs::LeaderEpochs;
+use crate::partition::remote_producers::MissingSnapshot;
 use crate::partition::tier::Tier;
 use crate::shard::event::StorageError;
 use crate::shard::tiering::Rebuild;
@@ -47,14 +48,25 @@ pub(super) async fn find_remote_start<E: Env>(
 }
 
 /// What is known of the remote part of a recovered log.
-pub(super) fn recovered_tier(
+pub(super) async fn recovered_tier<E: Env>(
+    storage: &Storage<E>,
+    dir: &PartitionDir,
     is_on: bool,
     metadata: &PartitionMetadata,
     log: &RecoveredLog,
-) -> Tier {
+) -> Result<Tier, StorageError> {
     // If the epochs begin later, Kafka may have raised the log start since it was stored.
     let is_certain = metadata.is_tiered && log.epochs.epoch_of(log.log_start_offset).is_some();
-    Tier::recovered(is_on, metadata, log.log_start_offset, is_on && !is_certain)
+    let mut tier = Tier::recovered(is_on, metadata, log.log_start_offset, is_on && !is_certain);
+    let first = log.sealed.first().map_or(log.active.base_offset, |it| it.base_offset);
+    if is_on
+        && log.log_start_offset < first
+        && !inject_fault!(RebuildWithoutProducers)
+        && storage.read_producer_snapshot(dir, first).await?.is_none()
+    {
+        tier.missing_snapshot = Some(MissingSnapshot::at(first));
+    }
+    Ok(tier)
 }
 
 /// Makes a log continue after a remote segment. Its files have been removed under a pending restart, which a crash would complete. The commit

@@ -3,7 +3,7 @@
 use millrace_engine::log::file_names::{FileKind, LogFileName};
 use millrace_engine::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
 use millrace_engine::log::transaction_index::AbortedTransaction;
-use millrace_engine::partition::epochs;
+use millrace_engine::partition::{epochs, producer_snapshot};
 use millrace_engine::record::builder::single_record;
 use millrace_engine::record::control::{EndTransactionMarker, end_transaction_batch};
 use millrace_engine::shard::call::{DeleteRecords, DeleteRecordsItem, TruncateLog};
@@ -104,6 +104,17 @@ impl Node {
         self.call(FindAborted { log: self.log().version, offsets: 2..4 }).unwrap().aborted
     }
 
+    /// Returns whether three rounds suffice.
+    fn restore_producers(&self, offset: Offset, snapshot: &[u8]) -> bool {
+        let (log, producers) = (self.log().version, producer_snapshot::decode(snapshot).unwrap());
+        (0..3).any(|_| {
+            let is_done = self.call(RestoreProducers { log, offset, producers: producers.clone() });
+            self.call(ListTieredLogs::default());
+            self.wait(5_000);
+            is_done.unwrap()
+        })
+    }
+
     fn restart(self, leadership: Leadership, settings: &Settings) -> Self {
         self.sim.power_cut();
         Self::start_with(self.id, self.sim, configured(leadership, settings))
@@ -182,6 +193,12 @@ fn a_power_cut_during_local_deletion_keeps_the_remote_part() {
         let is_interrupted = node.interrupt(call, operations);
         let node = node.restart(FOLLOWS, TIERED);
         assert_eq!((node.starts().0, node.log().epochs), (0, before.epochs));
+        // A segment may outlast its snapshot, because their renames are flushed together.
+        if let TieredLog { lacks_remote_producers: true, local_start: offset, .. } = node.log() {
+            let uploaded =
+                Node::with_history(1, TIERED, 12).export(offset as usize / 2 - 1).unwrap();
+            assert!(node.restore_producers(offset, &uploaded.producer_snapshot));
+        }
         assert_eq!(node.aborted(), [ABORTED]);
         if !is_interrupted {
             return assert_eq!(node.starts(), (0, 6));
@@ -361,5 +378,54 @@ fn uploads_free_a_full_disk_as_far_as_the_stored_epochs_reach() {
         node.sim.set_disk_capacity(None);
         let node = node.restart(FOLLOWS, TIERED);
         assert_eq!((node.starts().0, node.log().epochs.epoch_of(4)), (0, Some(1)));
+    }
+}
+
+#[test]
+fn a_segment_that_precedes_a_lost_one_is_not_exported() {
+    let node = Node::with_history(1, TIERED, 12).restart(FOLLOWS, TIERED);
+    node.wait(700_000);
+    node.remove(&LogFileName::live(4, FileKind::Log).to_string());
+    let node = node.restart(LEADS, TIERED).restart(LEADS, TIERED);
+    assert_eq!(node.log().sealed[1].next_offset, 6, "it stands for the lost offsets");
+    assert!(node.export(0).is_ok());
+    assert!(matches!(node.export(1), Err(TieredLogError::Storage(it)) if it.is_corruption));
+}
+
+#[test]
+fn records_are_never_measured_larger_than_they_are() {
+    let node = Node::with_history(1, TIERED, 12);
+    let measure = |offsets| node.call(MeasureRecords { log: node.log().version, offsets }).unwrap();
+    let size = |offsets: std::ops::Range<Offset>| offsets.map(|at| history(at).len() as u64).sum();
+    for offsets in (0..12).flat_map(|start| (start..=12).map(move |end| start..end)) {
+        assert!(measure(offsets.clone()) <= size(offsets.clone()), "{offsets:?}");
+    }
+    assert_eq!(measure(2..12), size(2..12));
+    assert!(measure(1..8) >= size(2..6));
+}
+
+#[test]
+fn lost_snapshots_hide_no_aborted_transaction_of_the_remote_part() {
+    let remote = rebuild_at_6().producer_snapshot;
+    // The marker is in a sealed segment, in the active one, or has yet to arrive.
+    for end in [12, 9, 8] {
+        let node = Node::with_history(1, TIERED, 0);
+        node.replicate(5, Fetched::Tiered(rebuild_at_6())).unwrap();
+        node.copy(6..end);
+        for offset in [6, 9, 11].into_iter().filter(|offset| *offset < end) {
+            node.remove(&LogFileName::live(offset, FileKind::ProducerSnapshot).to_string());
+        }
+        let node = node.restart(FOLLOWS, TIERED);
+        let log = node.log().version;
+        assert_eq!(node.call(FindAborted { log, offsets: 2..4 }), Err(TieredLogError::Changed));
+        node.confirm(1..end);
+        assert_eq!(node.starts(), (1, 6));
+        if end == 8 {
+            assert!(!node.restore_producers(6, &remote));
+            node.copy(8..9);
+        }
+        assert!(node.restore_producers(6, &remote), "{end}");
+        assert_eq!(node.aborted(), [ABORTED]);
+        assert_eq!(node.restart(FOLLOWS, TIERED).aborted(), [ABORTED]);
     }
 }

@@ -1,13 +1,19 @@
 //! Uploads empty batches for the offsets that `repair --accept-loss` has discarded, so that consumers and retention can pass them.
+//!
+//! The markers of the transactions that are open before these offsets were among them. Nothing shows a commit, so the filler aborts them.
 
 use std::ops::Range;
 
 use bytes::Bytes;
+use millrace_engine::log::transaction_index::AbortedTransaction;
 use millrace_engine::partition::epochs::{EpochStart, LeaderEpochs};
 use millrace_engine::partition::producer_snapshot;
+use millrace_engine::partition::producers::ProducerStates;
+use millrace_engine::record::batch::{BatchHeader, stamp_leader};
 use millrace_engine::record::builder::empty_batches;
+use millrace_engine::record::control::{EndTransactionMarker, end_transaction_batch};
 use millrace_engine::shard::tiering::TieredLog;
-use millrace_engine::types::Offset;
+use millrace_engine::types::{LeaderEpoch, Offset};
 use millrace_store::format::{ChunkIndex, Indexes, Manifest, StoredManifest};
 
 use crate::catalog::{RemoteSegment, Segments};
@@ -32,7 +38,12 @@ pub(super) async fn upload(
     let later = log.epochs.starts().iter().map(|it| it.start_offset).find(|it| *it > hole.start);
     let end =
         hole.end.min(later.unwrap_or(Offset::MAX)).min(hole.start.saturating_add(i32::MAX.into()));
-    let batches = Bytes::from(empty_batches(hole.start..end, epoch));
+    let mut producers = ProducerStates::default();
+    let history = local_log::history_from(log, log.offsets.log_start());
+    if let Some((last, _)) = segments.find(hole.start - 1, history) {
+        producers.load(&tiering.producers_at(log, &last, hole.start).await?);
+    }
+    let (batches, aborted) = fill(hole.start..end, epoch, &mut producers);
     let new = RemoteSegment {
         id: host.random_id(),
         start: hole.start,
@@ -42,7 +53,7 @@ pub(super) async fn upload(
         changed_ms: host.wall_ms(),
         bytes: batches.len() as u32,
         broker: host.node_id(),
-        is_transaction_index_empty: true,
+        is_transaction_index_empty: aborted.is_empty(),
         epochs: [EpochStart { epoch, start_offset: hole.start }].into(),
         ..RemoteSegment::default()
     };
@@ -53,7 +64,9 @@ pub(super) async fn upload(
     let earlier = segments.iter().find(|it| it.start == new.start && is_same(it));
     let segment = earlier.clone().unwrap_or(new);
     let files = Indexes {
-        producer_snapshot: producer_snapshot::encode(&[]).into(),
+        producer_snapshot: producer_snapshot::encode(&producers.snapshot()).into(),
+        transaction: (!aborted.is_empty())
+            .then(|| AbortedTransaction::encode_index(&aborted).into()),
         leader_epoch: epochs_up_to(log, &segments, &segment).to_text().into(),
         ..Indexes::<Bytes>::default()
     };
@@ -73,6 +86,33 @@ pub(super) async fn upload(
     catalog.finish(partition, segment.id, None).await?;
     tracing::warn!(partition = %local_log::name(log), offsets = ?(hole.start..end), "the repair has given up records that were not uploaded: consumers now skip their offsets");
     Ok(())
+}
+
+/// The batches for these offsets, and their transaction index. They begin with an abort marker for each open transaction.
+fn fill(
+    mut offsets: Range<Offset>,
+    epoch: LeaderEpoch,
+    producers: &mut ProducerStates,
+) -> (Bytes, Vec<AbortedTransaction>) {
+    let open = producers.iter().filter(|(_, it)| it.transaction_first_offset().is_some());
+    let markers = Vec::from_iter(open.filter_map(|(id, it)| {
+        let abort = EndTransactionMarker {
+            commit: false,
+            coordinator_epoch: it.coordinator_epoch().max(0),
+        };
+        let batch =
+            end_transaction_batch(id, it.epoch(), it.last_timestamp().max(0), abort).ok()?;
+        Some((batch.to_vec(), abort))
+    }));
+    let (mut batches, mut aborted) = (Vec::new(), Vec::new());
+    for ((mut batch, abort), offset) in markers.into_iter().zip(&mut offsets) {
+        stamp_leader(batch.first_chunk_mut().expect("a batch has a header"), offset, epoch);
+        let header = BatchHeader::parse(&batch).expect("the batch was just built");
+        aborted.extend(producers.replay(&header, Some(abort)).and_then(|it| it.index_entry()));
+        batches.extend(batch);
+    }
+    batches.extend(empty_batches(offsets, epoch));
+    (batches.into(), aborted)
 }
 
 /// A follower that begins after `last` takes these epochs. The log has lost its older ones, but the remote segments have them.

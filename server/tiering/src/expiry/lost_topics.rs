@@ -12,8 +12,7 @@ use millrace_store::{Condition, ErrorKind, StoreError};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::Segments;
-use crate::checkpoint::format::folder;
-use crate::{Tiering, TieringError, ownership};
+use crate::{Tiering, TieringError, holder, ownership};
 
 const OBJECT_BYTES_MAX: u64 = 16 << 20;
 
@@ -48,7 +47,7 @@ impl LostTopics {
             topic_ids: tiered.map(|it| it.id.to_string()).collect(),
         };
         let json = serde_json::to_vec(&own).expect("strings and numbers are valid JSON");
-        let key = format!("{}recovery-{id}.json", folder(&config.key_prefix, host.cluster_id()));
+        let key = holder::recovery_key(tiering, id);
         ownership::ensure(tiering).await?;
         if let Err(error) = store.put_if(&key, json.into(), Condition::Absent).await
             && error.kind != ErrorKind::Conflict

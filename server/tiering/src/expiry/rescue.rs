@@ -4,7 +4,7 @@
 
 use millrace_engine::shard::tiering::TieredLog;
 use millrace_store::config::PART_BYTES_MIN;
-use millrace_store::format::{Checksum, Indexes, Manifest, ObjectKeys, StoredManifest};
+use millrace_store::format::StoredManifest;
 use millrace_store::{ErrorKind, ObjectWriter, StoreError};
 
 use crate::catalog::{RemoteSegment, SegmentState};
@@ -23,7 +23,7 @@ pub(super) async fn copy_segment(
     let (partition, topic) = (log.version.partition, &*log.topic);
     let Ok(from) = tiering.keys(partition, topic, old) else { return Ok(false) };
     ownership::ensure(tiering).await?;
-    let (mut own, checksums) = match inspect(tiering, &from).await {
+    let (mut own, checksums) = match manifest::inspect(tiering, &from).await {
         Err(TieringError::Store(error)) if is_gone(&error) => return Ok(false),
         found => found?,
     };
@@ -46,20 +46,6 @@ pub(super) async fn copy_segment(
     catalog.finish(partition, new.id, None).await?;
     tracing::info!(partition = %local_log::name(log), offset = old.start, "copied a remote segment that is in use again after its deletion has started");
     Ok(true)
-}
-
-/// Returns the manifest and the checksums of the indexes, and checks that the objects are complete.
-async fn inspect(
-    tiering: &Tiering,
-    keys: &ObjectKeys,
-) -> Result<(Manifest, Option<Indexes<Checksum>>), TieringError> {
-    let stored = StoredManifest::download(&*tiering.store, keys).await?;
-    let (own, checksums) = tiering.host.compute(Urgency::Client, move || stored.decode()).await??;
-    for (key, end) in [(&keys.indexes, own.indexes_bytes()), (&keys.log, own.chunks.stored_bytes())]
-    {
-        tiering.store.get_range(key, end.saturating_sub(1)..end).await?;
-    }
-    Ok((own, checksums))
 }
 
 async fn copy_object(

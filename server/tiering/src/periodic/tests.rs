@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use millrace_engine::metadata::record;
+use millrace_engine::partition::producer_snapshot;
 use millrace_engine::shard::call::{Call, Reply};
 use millrace_engine::shard::tiering::{SegmentExport, TieredLog, TieringCall, TieringReply};
 use millrace_engine::types::Offset;
@@ -18,7 +19,7 @@ use crate::catalog::SegmentState;
 use crate::ownership::Owner;
 use crate::settings::TieringSettings;
 use crate::test_host::{self, MemoryStore, TestHost};
-use crate::test_log::{batches, config, log, set_tiered};
+use crate::test_log::{batches, config, log, producer, sealed, set_tiered};
 use crate::{Host, Tiering};
 
 /// Writes of some keys take effect, but time out after ten seconds.
@@ -73,12 +74,24 @@ fn answer(logs: &mut [TieredLog], call: TieringCall) -> TieringReply {
             offset_index: Bytes::new(),
             time_index: Bytes::new(),
             transaction_index: Bytes::new(),
-            producer_snapshot: Bytes::new(),
+            producer_snapshot: producer_snapshot::encode(&[producer(7, Some(3))]).into(),
             epochs: logs[0].epochs.clone(),
         })),
         TieringCall::ReadSegment(call) => TieringReply::ReadSegment(Ok(batches(
             call.segment.base_offset..call.segment.next_offset,
         ))),
+        TieringCall::MeasureRecords(call) => {
+            let local = logs[call.log.partition.partition as usize].sealed.iter();
+            let within = local.filter(|it| {
+                call.offsets.start <= it.base_offset && it.next_offset <= call.offsets.end
+            });
+            TieringReply::MeasureRecords(Ok(within.map(|it| it.bytes).sum()))
+        }
+        TieringCall::RestoreProducers(call) => {
+            assert_eq!(call.producers, [producer(7, Some(3))]);
+            logs[0].lacks_remote_producers = false;
+            TieringReply::RestoreProducers(Ok(true))
+        }
         TieringCall::ConfirmUploaded(call) => {
             logs[call.log.partition.partition as usize].uploaded_end = call.uploaded_end;
             TieringReply::ConfirmUploaded(Ok(()))
@@ -338,6 +351,66 @@ fn only_an_accepted_gap_is_filled() {
         broker.change(|it| *it = TieredLog { lost_end, uploaded_end: 45, ..log(&[(0, 0)], &[45]) });
         assert_eq!(broker.after(10).1, objects);
     }
+}
+
+#[test]
+fn a_filler_aborts_the_transactions_whose_markers_it_replaces() {
+    let broker = Broker::uploaded();
+    let repaired = TieredLog { lost_end: Some(45), ..log(&[(0, 0)], &[45]) };
+    broker.change(|it| *it = repaired.clone());
+    broker.after(10);
+    let segments = broker.tiering.catalog.cached(repaired.version.partition).unwrap();
+    let filler = segments.finished_from(30).next().unwrap();
+    // Only the transaction index can tell that it was open before the marker.
+    let open = [30, 31].map(|offset| {
+        let found = broker.host.run(broker.tiering.producers_at(&repaired, &filler, offset));
+        found.unwrap()[0].transaction_first_offset
+    });
+    assert_eq!(open, [Some(3), None]);
+}
+
+#[test]
+fn lost_producers_come_from_the_store() {
+    let broker = Broker::uploaded();
+    broker.store.memory.is_down.set(true);
+    broker
+        .change(|it| *it = TieredLog { lacks_remote_producers: true, ..log(&[(0, 0)], &[15, 30]) });
+    for is_down in [true, false] {
+        broker.store.memory.is_down.set(is_down);
+        broker.after(5);
+        assert_eq!(broker.change(|log| log.lacks_remote_producers), is_down);
+    }
+}
+
+#[test]
+fn incomplete_objects_release_no_segment_and_are_uploaded_again() {
+    let faults: [fn(&mut Bytes) -> bool; 2] = [|_| false, |it| !it.split_off(5).is_empty()];
+    for (fault, suffix) in faults.into_iter().flat_map(|it| [(it, ".log"), (it, ".indexes")]) {
+        let broker = Broker::uploaded();
+        let is_hit = |key: &str| key.contains("000010-") && key.ends_with(suffix);
+        broker.store.memory.objects.borrow_mut().retain(|key, it| !is_hit(key) || fault(it));
+        broker.change(|log| (log.is_leader, log.uploaded_end) = (false, 0));
+        assert_eq!(broker.after(10).0, 10);
+        broker.change(|log| log.is_leader = true);
+        assert_eq!(broker.after(60), (30, 12));
+    }
+}
+
+#[test]
+fn replica_keeps_records_that_an_upload_lacks_and_replaces_it_as_leader() {
+    let broker = Broker::uploaded();
+    let (catalog, partition) =
+        (&broker.tiering.catalog, broker.change(|log| log.version.partition));
+    let second = || catalog.cached(partition).unwrap().finished_from(10).next().unwrap().id;
+    let before = second();
+    broker.change(|log| {
+        (log.is_leader, log.uploaded_end) = (false, 0);
+        log.sealed[1].bytes += sealed(0..1).bytes;
+    });
+    assert_eq!((broker.after(10).0, second()), (10, before));
+    broker.change(|log| (log.is_leader, config(log).remote_copy_lag_ms) = (true, -1));
+    broker.after(2);
+    assert_ne!(second(), before);
 }
 
 #[test]

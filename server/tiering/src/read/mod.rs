@@ -10,6 +10,7 @@ mod cache;
 mod fetch;
 mod layout;
 mod objects;
+mod producers;
 mod rebuild;
 mod remote_log;
 mod search;

@@ -4,17 +4,16 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use millrace_engine::shard::tiering::{ConfirmUploaded, TieredLog};
+use millrace_engine::shard::tiering::{ConfirmUploaded, MeasureRecords, TieredLog};
 use millrace_engine::types::{Nanos, NodeId, Offset};
-use millrace_store::ErrorKind;
-use millrace_store::format::MANIFEST_BYTES_MAX;
+use millrace_store::{ErrorKind, StoreError};
 
 use super::plan;
 use crate::catalog::{RemoteSegment, SegmentState, recover};
 use crate::checkpoint::format::{Content, ObjectName, folder};
 use crate::local_log::{self, history_from};
 use crate::slots::Slots;
-use crate::{Tiering, TieringError, ownership};
+use crate::{Tiering, TieringError, manifest, ownership};
 
 /// Longer than a write to the catalog is usually under way. After a later one, reads fail until the leader has copied the segments.
 const HOLD_MS: u64 = 60_000;
@@ -61,9 +60,10 @@ pub(super) async fn confirm(
         let _slot = lookups.take_one_of(LOOKUPS_MAX).await;
         result = look_up(tiering, log, found).await.map(|end| found = end);
         if log.is_leader
-            && matches!(&result, Err(TieringError::Store(it)) if it.kind == ErrorKind::NotFound)
+            && let Err(TieringError::Store(StoreError { kind, .. })) = result
+            && matches!(kind, ErrorKind::NotFound | ErrorKind::Corrupt)
         {
-            result = give_up(tiering, log, found).await.and(result);
+            result = give_up(tiering, log, found, kind).await.and(result);
         }
     }
     let segments = catalog().await?;
@@ -83,8 +83,8 @@ pub(super) async fn confirm(
     result
 }
 
-/// Returns the end of the remote segment at `offset`, if this broker finds it in the store. The catalog alone would not reveal a bucket
-/// that was emptied, or one that differs between brokers.
+/// Returns the end of the remote segment at `offset`, if this broker finds all its objects in the store, and it is large enough for the local
+/// records. The catalog alone would not reveal a bucket that was emptied, one that differs between brokers, or a leader that lacked records.
 async fn look_up(
     tiering: &Tiering,
     log: &TieredLog,
@@ -93,20 +93,39 @@ async fn look_up(
     ownership::ensure(tiering).await?;
     let (segment, end) = segment_at(tiering, log, offset)?;
     let keys = tiering.keys(log.version.partition, &log.topic, &segment)?;
-    tiering.store.get(&keys.manifest, MANIFEST_BYTES_MAX).await?;
+    manifest::inspect(tiering, &keys).await?;
+    let (host, bytes) = (&tiering.host, u64::from(segment.bytes));
+    let is_same_file = (log.sealed.iter()).any(|it| {
+        (it.base_offset, it.next_offset, it.bytes) == (segment.start, segment.end, bytes)
+    });
+    let call = MeasureRecords { log: log.version, offsets: segment.start..end };
+    if !is_same_file && host.call(host.owner(log.version.partition), call).await? > bytes {
+        return Err(StoreError::corrupt(format!(
+            "{} lacks records that this replica has at the offsets {} to {} (let this replica lead, so that it uploads them again)",
+            tiering.config.describe(&keys.log),
+            segment.start,
+            end - 1
+        ))
+        .into());
+    }
     Ok(end)
 }
 
-/// Starts the deletion of a segment that the store has lost, if the leader can upload all its records again. Otherwise local retention
+/// Starts the deletion of a segment that is missing or incomplete, if the leader can upload all its records again. Otherwise local retention
 /// would stop there for ever.
-async fn give_up(tiering: &Tiering, log: &TieredLog, offset: Offset) -> Result<(), TieringError> {
+async fn give_up(
+    tiering: &Tiering,
+    log: &TieredLog,
+    offset: Offset,
+    fault: ErrorKind,
+) -> Result<(), TieringError> {
     let (segment, _) = segment_at(tiering, log, offset)?;
     let is_local = segment.start.max(log.offsets.log_start()) >= log.local_start;
     if is_local
         && !log.config.remote_log_copy_disable
-        && is_right_bucket(tiering, log, &segment).await?
+        && (fault == ErrorKind::Corrupt || is_right_bucket(tiering, log, &segment).await?)
     {
-        tracing::warn!(partition = %local_log::name(log), offset, "the store has lost a segment: uploading it again");
+        tracing::warn!(partition = %local_log::name(log), offset, "the store has lost a segment, or a part of it: uploading it again");
         let state = SegmentState::DeleteStarted;
         tiering.catalog.set_state(log.version.partition, &[segment.id], state).await?;
     }

@@ -4,6 +4,7 @@ mod confirm;
 mod encoder;
 mod pace;
 mod plan;
+mod producers;
 #[cfg(test)]
 mod tests;
 mod transfer;
@@ -41,6 +42,7 @@ pub(crate) struct Uploads {
 pub(crate) struct PartitionUploads {
     upload: Job,
     confirmation: Job,
+    producers: Job,
     hold: Hold,
     failed: Cell<Option<Attempt>>,
     not_before: Cell<Nanos>,
@@ -66,7 +68,9 @@ impl Uploads {
             local_start: log.local_start,
             pending_segments: due.len() as u64,
             pending_bytes: due.iter().map(|it| it.bytes).sum(),
-            is_failing: state.upload.is_failing() || state.confirmation.is_failing(),
+            is_failing: state.upload.is_failing()
+                || state.confirmation.is_failing()
+                || (log.lacks_remote_producers && state.producers.is_failing()),
             ..PartitionStats::default()
         };
         (stats.remote_segments, stats.remote_bytes) =
@@ -77,6 +81,11 @@ impl Uploads {
     /// Confirms what is uploaded, and uploads segments until none is due or one fails.
     pub async fn run(&self, state: &PartitionUploads, log: &TieredLog, mut described: Nanos) {
         let host = &*self.tiering.host;
+        if log.lacks_remote_producers {
+            let action = || format!("restore the producers of {}", local_log::name(log));
+            let work = Box::pin(producers::restore(&self.tiering, log, described));
+            state.producers.run(action, work).await;
+        }
         let mut latest: Option<Box<TieredLog>> = None;
         while !host.is_stopping() {
             let log = latest.as_deref().unwrap_or(log);

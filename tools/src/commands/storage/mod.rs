@@ -7,6 +7,7 @@ pub(super) mod lookup;
 mod quarantine;
 pub(super) mod release;
 mod restore;
+mod take_over;
 pub(super) mod voters;
 
 use std::io;
@@ -58,6 +59,8 @@ enum Action {
     Quarantine(ConfigArg),
     /// Shows which quarantined records a stopped broker can bring back. With --execute, appends them to their partitions.
     Adopt(quarantine::AdoptArgs),
+    /// With --execute, lets a restored or recovered cluster write to the bucket of its original.
+    TakeOver(take_over::TakeOverArgs),
 }
 
 #[derive(Args)]
@@ -80,6 +83,7 @@ impl StorageArgs {
             Action::Restore(args) => args.run(out)?,
             Action::Quarantine(arg) => quarantine::list(&arg.config, out)?,
             Action::Adopt(args) => args.run(out)?,
+            Action::TakeOver(args) => args.run(out)?,
             Action::Lookup(lookup) => lookup.run(out)?,
             Action::RecoverQuorum { config, execute } => recover(&config.config, *execute, out)?,
         }

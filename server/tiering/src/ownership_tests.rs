@@ -1,0 +1,157 @@
+//! Which clusters may write to a place.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use millrace_engine::metadata::image::Provenance;
+use millrace_engine::metadata::record;
+use millrace_engine::types::{TopicPartition, Uuid};
+
+use super::*;
+use crate::holder::{Claim, TOKEN_FILE, tokens_of_copy};
+use crate::test_host::{self, MemoryStore, TestHost};
+use crate::test_log::finished;
+
+const ORDERS: TopicPartition = TopicPartition { topic_id: Uuid(700), partition: 0 };
+
+/// The disks of a node with a tiered topic.
+fn node(is_single_node: bool) -> Rc<TestHost> {
+    let host = TestHost::new();
+    host.is_single_node.set(is_single_node);
+    host.create_topic("orders", ORDERS.topic_id, 1);
+    host.apply(record::Config {
+        resource_type: 2,
+        resource_name: "orders".into(),
+        name: "remote.storage.enable".into(),
+        value: Some("true".into()),
+    });
+    host
+}
+
+/// Changes the metadata as the `number`th `recover-quorum` does.
+fn recover_quorum(host: &TestHost, number: i64) {
+    let mut image = host.image.borrow_mut();
+    let image = Arc::make_mut(&mut image);
+    image.provenance.offset = number * Provenance::RECOVERY_MARGIN;
+    image.next_producer_id = image.provenance.offset;
+}
+
+struct Process(Rc<TestHost>, Rc<Tiering>);
+
+impl Process {
+    fn start(host: &Rc<TestHost>, store: &Rc<MemoryStore>) -> Self {
+        Self(Rc::clone(host), test_host::tiering(host, store.clone()))
+    }
+
+    /// The refusal that it gets when its lease has passed.
+    fn refusal(&self) -> Option<String> {
+        self.0.run(self.1.host.sleep_ms(2 * LEASE_MS_MAX));
+        let refusal = self.0.run(ensure(&self.1)).err().map(|error| error.to_string());
+        assert_eq!(refusal, self.1.current_stats().store_problem);
+        refusal
+    }
+
+    fn take_over(&self) {
+        let refusal = self.refusal().unwrap();
+        let claim = refusal.split("--claim ").nth(1).unwrap().trim_end_matches(['`', ')']);
+        let Claim { recovery, token, cluster_id } = claim.parse().unwrap();
+        let (store, holder) =
+            (&*self.1.store, Holder { recovery, token, time_ms: 0, is_taken_over: true });
+        let (_, condition) = self.0.run(Holder::read(store, "", &cluster_id)).unwrap();
+        self.0.run(holder.write(store, ("", &cluster_id), condition)).unwrap();
+        assert_eq!(self.refusal(), None);
+    }
+}
+
+/// The copy changes nothing, also after a restart, until it takes the place of the original.
+fn expect_harmless(original: &Process, copy: &Rc<TestHost>, store: &Rc<MemoryStore>) {
+    let before = store.objects.borrow().clone();
+    for _ in 0..2 {
+        assert!(Process::start(copy, store).refusal().unwrap().contains("another copy"));
+    }
+    assert_eq!(*store.objects.borrow(), before);
+    assert_eq!(original.refusal(), None);
+    Process::start(copy, store).take_over();
+    assert!(original.refusal().is_some() && Process::start(&original.0, store).refusal().is_some());
+    assert_eq!(Process::start(copy, store).refusal(), None);
+}
+
+#[test]
+fn a_place_without_the_uploaded_segments_is_left_alone_until_they_are_there() {
+    let (host, [right, claimed, empty]) = (node(false), <[Rc<MemoryStore>; 3]>::default());
+    assert_eq!(Process::start(&host, &claimed).refusal(), None);
+    let (process, segment) = (Process::start(&host, &right), finished(&[(0, 0)], 10));
+    assert_eq!(process.refusal(), None);
+    let started = crate::catalog::RemoteSegment { state: Default::default(), ..segment.clone() };
+    host.run(process.1.catalog.add(ORDERS, "orders", &started)).unwrap();
+    host.run(process.1.catalog.finish(ORDERS, segment.id, None)).unwrap();
+    let manifest = process.1.keys(ORDERS, "orders", &segment).unwrap().manifest;
+    right.objects.borrow_mut().insert(manifest, "{}".into());
+    for wrong in [&claimed, &empty] {
+        let before = wrong.objects.borrow().clone();
+        assert!(Process::start(&host, wrong).refusal().unwrap().contains("lacks the segments"));
+        assert_eq!(*wrong.objects.borrow(), before);
+    }
+    Process::start(&host, &claimed).take_over();
+    let process = Process::start(&host, &empty);
+    assert!(process.refusal().is_some());
+    empty.objects.replace(right.objects.take());
+    assert_eq!(process.refusal(), None);
+}
+
+#[test]
+fn a_recovered_copy_of_a_cluster_needs_a_take_over() {
+    let (store, copy) = (Rc::default(), node(false));
+    let original = Process::start(&node(false), &store);
+    assert_eq!(original.refusal(), None);
+    recover_quorum(&copy, 1);
+    expect_harmless(&original, &copy, &store);
+}
+
+#[test]
+fn a_recovery_needs_no_take_over_if_a_broker_has_held_the_prefix_since() {
+    let (host, store) = (node(false), Rc::<MemoryStore>::default());
+    let running = Process::start(&host, &store);
+    assert_eq!(running.refusal(), None);
+    for number in [1, 2] {
+        recover_quorum(&host, number);
+        assert_eq!([running.refusal(), Process::start(&host, &store).refusal()], [None, None]);
+    }
+    store.objects.borrow_mut().retain(|key, _| key == NAME);
+    assert!(Process::start(&host, &store).refusal().is_some());
+    store.objects.borrow_mut().insert(holder::recovery_key(&running.1, 2), "{}".into());
+    assert_eq!(Process::start(&host, &store).refusal(), None, "as after release 0.4");
+    assert_eq!(Process::start(&host, &Rc::default()).refusal(), None, "the prefix is new");
+}
+
+#[test]
+fn a_copied_restored_or_empty_disk_of_a_single_node_needs_a_take_over() {
+    for kind in ["copied", "restored", "empty"] {
+        let (store, copy) = (Rc::default(), node(true));
+        let original = Process::start(&node(true), &store);
+        assert_eq!(original.refusal(), None);
+        match kind {
+            "copied" => drop(copy.files.replace(original.0.files.borrow().clone())),
+            "restored" => {
+                drop(copy.files.borrow_mut().insert(TOKEN_FILE.into(), tokens_of_copy(1).into()))
+            }
+            _ => {}
+        }
+        // Both simulations have the same seed.
+        (0..100).for_each(|_| _ = crate::Host::random(&*copy));
+        assert_eq!(original.refusal(), None);
+        expect_harmless(&original, &copy, &store);
+    }
+}
+
+#[test]
+fn a_single_node_keeps_the_prefix_if_a_new_token_does_not_reach_the_store() {
+    let (host, store) = (node(true), Rc::<MemoryStore>::default());
+    for _ in 0..5 {
+        assert_eq!(Process::start(&host, &store).refusal(), None);
+        let before = store.objects.borrow().clone();
+        assert_eq!(Process::start(&host, &store).refusal(), None);
+        store.objects.replace(before);
+    }
+    assert!(host.files.borrow()[TOKEN_FILE].len() < 50);
+}

@@ -1,0 +1,57 @@
+"""A copy of a node leaves the bucket of its original alone, until an operator takes it over."""
+
+import re
+from pathlib import Path
+
+import object_store
+from check import FRESH, Context, check, expect
+from client import run
+from cluster import storage_tool
+
+from target import Broker
+
+from . import controllers
+from .confluent import until
+from .corruption import tools
+from .tiered_upload import SECONDS, SETTINGS, Topic
+
+
+def claim_of(node: Broker) -> str:
+    """Waits until `health` reports that the node is refused."""
+    def find() -> list[str]:
+        health, _ = run([storage_tool(), "health", "--bootstrap-server", node.bootstrap], code=None)
+        return re.findall(r"--claim ([^`]+)`", health)
+    return until(find, "health names no claim", SECONDS)[0]
+
+
+def take_over(context: Context, node: Broker, *flags: str, code: int = 0) -> str:
+    file = context.work / "take-over.properties"
+    file.write_text("".join(f"{key}={value}\n" for key, value in object_store.directory(context.work / "bucket").items()))
+    command = [storage_tool(), "storage", "take-over", "--config", file, "--claim", claim_of(node), "--execute", *flags]
+    return "".join(run(command, code=code))
+
+
+@check("tiered take-over: a restored backup beside its original changes no object until it takes the bucket over",
+       needs=("venv",), stage=FRESH, targets=("millrace",), seconds=400)
+def drill(context: Context) -> None:
+    def objects() -> set[Path]:
+        return set((context.work / "bucket").glob("orders-*/0/*"))
+
+    settings = controllers.SETTINGS | object_store.directory(context.work / "bucket") | SETTINGS
+    with context.fresh(settings) as context.broker:
+        original, topic = context.broker, Topic(context, None, "orders")
+        topic.produce(2)
+        topic.wait_for_local_retention(original.data)
+        before, copy = objects(), context.fresh(settings, "copy")
+        tools(context, "backup", original.data, "--to", context.work / "backup", code=0)
+        tools(context, "restore", context.work / "backup", "--to", copy.data, code=0)
+        with copy as context.broker:
+            topic.verify()
+            topic.delete_records(10)
+            topic.produce(2)
+            expect("may still run" in take_over(context, copy, code=1), "the command does not notice the original")
+            expect(objects() == before, "the copy has changed the objects")
+            take_over(context, copy, "--force")
+            topic.wait_for_local_retention(copy.data)
+            topic.verify(10)
+            claim_of(original)

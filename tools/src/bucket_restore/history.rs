@@ -34,6 +34,8 @@ pub(super) struct Chain {
     pub continued_from: Option<Offset>,
     /// The number of segments that an earlier restore has left out, and that stay again.
     pub earlier_unused: usize,
+    /// The offset from which two histories may have the same leader epochs.
+    pub ambiguous_from: Option<Offset>,
 }
 
 pub(super) fn last_epoch(segment: &RemoteSegment) -> LeaderEpoch {
@@ -78,7 +80,27 @@ impl Chain {
             chain = Self { continued_from: Some(end), ..Self::choose(&all, &longer, saved.start) };
         }
         chain.sort_out(foreign, saved.start);
+        chain.keep_ambiguous(found, saved.start);
         Ok(chain)
+    }
+
+    /// A backup of a stopped node begins the same leader epoch at the same offset as its original. Only the segments show that: the
+    /// files of one log do not overlap.
+    pub fn keep_ambiguous(&mut self, found: &[RemoteSegment], start: Offset) {
+        let history = History { epochs: self.epochs.starts(), start, end: self.offsets.end };
+        let mut uploads = Vec::from_iter(
+            found.iter().filter(|it| it.broker != REWRITER && it.is_within(history)),
+        );
+        let file = |it: &RemoteSegment| (it.broker, it.start, it.end, it.bytes, it.max_timestamp);
+        uploads.sort_by_key(|it| file(it));
+        let overlaps = uploads.windows(2).filter_map(|pair| {
+            let (a, b) = (pair[0], pair[1]);
+            (a.broker == b.broker && b.start < a.end && file(a) != file(b)).then_some(b.start)
+        });
+        self.ambiguous_from = overlaps.min();
+        if self.ambiguous_from.is_some() {
+            self.obsolete.retain(|it| it.end <= start);
+        }
     }
 
     /// Decides on the segments that an earlier restore has not used. They may be of another history, whose log start is unknown. Or an

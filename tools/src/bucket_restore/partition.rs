@@ -129,6 +129,9 @@ impl Partition {
         report.losses.extend(self.chain.abandoned.iter().map(|range| format!(
             "{name} does not get the offsets {} to {} that the bucket has from before an unclean election or the start of a backup: \
              their objects stay in the bucket", range.start, range.end - 1)));
+        report.losses.extend(self.chain.ambiguous_from.map(|offset| format!(
+            "{name} may get a mixture of two histories from offset {offset} on, because one broker has uploaded overlapping segments, \
+             as after the start of a backup: the unused ones stay in the bucket")));
         report.warnings.extend(self.chain.continued_from.map(|offset| format!(
             "{name} had gone back to offset {offset} and had no new records, so it gets the later ones of the bucket again")));
         if self.chain.earlier_unused > 0 {

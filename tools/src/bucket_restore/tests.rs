@@ -70,6 +70,20 @@ fn records_of_another_history_are_reported_and_never_deleted() {
 }
 
 #[test]
+fn overlapping_uploads_of_one_broker_are_reported_and_never_deleted() {
+    // The end and the broker of the last segment, the first ambiguous offset, and the number of obsolete segments.
+    for (end, broker, expected) in [(22, 0, (Some(10), 1)), (22, 1, (None, 2)), (20, 0, (None, 2))]
+    {
+        let mut found = numbered(&[(0, 0, 10), (0, 10, 20), (0, 10, end)]);
+        found[2].broker = broker;
+        let all = Segments::new("topic", found.clone());
+        let mut chain = Chain::choose(&all, &epochs(&[(0, 0)]), 10);
+        chain.keep_ambiguous(&found, 10);
+        assert_eq!((chain.ambiguous_from, chain.obsolete.len()), expected);
+    }
+}
+
+#[test]
 fn a_second_restore_deletes_only_what_its_chain_has() {
     let own = Segments::new("topic", numbered(&[(0, 0, 15), (9, 15, 70)]));
     // The log start, a segment that the first restore has left out, and whether it stays.

@@ -106,6 +106,9 @@ pub enum ErrorKind {
 }
 
 impl StoreError {
+    /// The cause in the message of a request that the store has throttled.
+    pub const THROTTLING: &str = "the store is throttling requests";
+
     /// Creates an error. `message` must not contain secrets.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         Self { kind, message: message.into() }

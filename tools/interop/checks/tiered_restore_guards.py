@@ -85,7 +85,10 @@ def shared_bucket(context: Context) -> None:
     bucket.objects |= {f"staging-{key}": content for key, content in bucket.objects.items() if key.startswith("orders-")}
     bucket.is_throttling = True
     with subprocess.Popen(command(node, *execute()), stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as running:
-        line = next((line for line in running.stderr if "throttling" in line), "")
+        lines = (line for line in running.stderr if "throttling" in line)
+        # The second line comes after the time for which a store may be unreachable at first.
+        next(lines, "")
+        line = next(lines, "")
         bucket.is_throttling = False
         output = running.communicate(timeout=90)
     expect("throttling" in line and running.returncode == 0 and "staging" not in output[0], f"the restore says {line} and {output}")

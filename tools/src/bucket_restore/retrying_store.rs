@@ -51,6 +51,9 @@ impl RetryingStore {
                     return answer;
                 }
             };
+            if error.message.contains(StoreError::THROTTLING) {
+                self.has_answered.set(true);
+            }
             let now = self.progress.elapsed();
             let waited = now - *first_failure.get_or_insert(now);
             if waited >= if self.has_answered.get() { TIMEOUT } else { FIRST_TIMEOUT } {

@@ -39,9 +39,7 @@ pub(super) fn explain(error: object_store::Error) -> StoreError {
             Misconfigured,
             "it is archived: restore it, and exempt the prefix from lifecycle rules",
         ),
-        (429, _) | (_, "SlowDown" | "ServerBusy") => {
-            (Unavailable, "the store is throttling requests")
-        }
+        (429, _) | (_, "SlowDown" | "ServerBusy") => (Unavailable, StoreError::THROTTLING),
         (408, _) | (_, "RequestTimeout" | "BadDigest" | "NoSuchUpload") => {
             (Unavailable, "the transfer failed")
         }

@@ -7,6 +7,7 @@ use millrace_engine::boot::{METADATA_DIR, refused_node};
 use millrace_engine::metadata::MetadataImage;
 use millrace_engine::metadata::cluster::BrokerImage;
 use millrace_engine::metadata::image::Provenance;
+use millrace_engine::metadata::record::Endpoint;
 use millrace_formats::types::NodeId;
 
 use super::Node;
@@ -22,12 +23,18 @@ const REFUSAL_WRITE_MS: u64 = 2_000;
 const LEFT_BEHIND_MAX: usize = 128;
 
 impl Node {
-    /// A log that comes from a backup, or that has other listeners for this node, may be a copy whose original still runs. The node then
+    /// A log that comes from a backup, or that has another address for this node, may be a copy whose original still runs. The node then
     /// calls the addresses in it only if they are configured, or when it has heard from them.
     pub(super) fn leave_original_behind(&mut self, is_restored: bool) {
         let registered = &self.applied.image.cluster.controllers;
         let own = registered.get(&self.key.id).filter(|_| self.state.is_member);
-        if is_restored || own.is_some_and(|it| it.end_points != self.settings.endpoints) {
+        // Further listeners do not count: two followers that have both got one would never call each other again.
+        let address = |endpoints: &[Endpoint]| {
+            voters::address(&voters::voter(self.key, endpoints), self.settings.listener())
+        };
+        let has_moved =
+            own.is_some_and(|it| address(&it.end_points) != address(&self.settings.endpoints));
+        if is_restored || has_moved {
             let registered = registered.values().map(|it| voters::voter(self.key, &it.end_points));
             let nodes: Vec<_> = self.last_voters().iter().cloned().chain(registered).collect();
             let mut addresses: Vec<_> = (nodes.iter())

@@ -9,6 +9,7 @@ use millrace_engine::io::sim::{FileCopy, TreeCopy};
 use millrace_engine::metadata::bootstrap::BOOTSTRAP_FILE;
 use millrace_engine::metadata::image::Provenance;
 use millrace_engine::metadata::quorum_state::{QUORUM_STATE, QuorumState};
+use millrace_engine::metadata::record::Endpoint;
 use millrace_engine::metadata::snapshot::{self, SnapshotId};
 use millrace_formats::record::control::{ControlRecord, Voter};
 use millrace_formats::types::NodeId;
@@ -144,6 +145,23 @@ fn clones_of_two_voters_never_call_the_original() {
     }
     check_unharmed(&mut cluster, &voters);
     assert!(!has_called_original(&cluster));
+}
+
+#[test]
+fn voters_with_a_further_listener_elect_a_leader_without_their_bootstrap_server() {
+    let mut cluster = original(&[]);
+    let leader = cluster.leader().expect("it has acknowledged writes");
+    for host in (1..=3).filter(|host| *host != leader) {
+        cluster.stop(host);
+        let changed = &mut cluster.machine(host).settings;
+        changed.bootstrap_servers = vec![address(leader)];
+        let further = Endpoint { name: "FURTHER".into(), port: 1, ..changed.endpoints[0].clone() };
+        changed.endpoints.push(further);
+        cluster.start(host);
+        cluster.run_for(3_000);
+    }
+    cluster.kill(leader);
+    cluster.wait_for_writes(5);
 }
 
 #[test]

@@ -7,14 +7,17 @@ use millrace_engine::boot::{METADATA_DIR, refused_node};
 use millrace_engine::io::Env;
 use millrace_engine::metadata::record::Endpoint;
 
+use super::connection::{HostPort, resolve};
 use super::lifecycle::JoinError;
 use crate::config::BrokerConfig;
+use crate::event::race;
 
-/// The owner of the id is alive if the broker has waited for this many sessions, because a new active controller begins each one again.
-const SESSIONS_MIN: u64 = 4;
+/// How long to wait for a connection to the owner of the id. Milliseconds.
+const PROBE_TIMEOUT_MS: u64 = 3_000;
 
-/// Records the refusal of `join`, unless the registration may be that of this broker's last process. A controller in the same process
-/// is refused earlier, and records that itself.
+/// Records the refusal of `join` if the owner of the id listens at another address. The time that the broker has waited proves nothing,
+/// because the controllers decide how long the session of its last process lasts. A controller in the same process is refused earlier,
+/// and records that itself.
 pub(crate) fn remember_refusal<E: Env>(
     join: JoinCluster<E>,
     config: Arc<BrokerConfig>,
@@ -24,16 +27,13 @@ pub(crate) fn remember_refusal<E: Env>(
         Box::pin(async move {
             let Err(error) = join(client.clone(), context).await else { return Ok(()) };
             let is_duplicate = matches!(error.downcast_ref(), Some(JoinError::NodeIdInUse { .. }));
-            let has_waited = config.cluster.as_ref().is_some_and(|it| {
-                it.registration_timeout_ms / SESSIONS_MIN >= it.session_timeout_ms
-            });
-            let is_elsewhere = client.image().cluster.broker(config.node_id).is_some_and(|owner| {
-                let is_shared = |own: &Endpoint| {
-                    owner.endpoints.iter().any(|it| (&it.host, it.port) == (&own.host, own.port))
-                };
-                !endpoints.iter().any(is_shared)
-            });
-            let is_proven = is_duplicate && has_waited && is_elsewhere;
+            let owner =
+                client.image().cluster.broker(config.node_id).map(|it| it.endpoints.clone());
+            let is_shared = |theirs: &Endpoint| {
+                endpoints.iter().any(|own| (&own.host, own.port) == (&theirs.host, theirs.port))
+            };
+            let owner = owner.filter(|owner| is_duplicate && !owner.iter().any(is_shared));
+            let is_proven = is_listening(client.env(), &owner.unwrap_or_default()).await;
             let Some(first) =
                 config.log_dirs.first().filter(|_| is_proven && config.controller.is_none())
             else {
@@ -46,4 +46,26 @@ pub(crate) fn remember_refusal<E: Env>(
             }
         })
     })
+}
+
+async fn is_listening<E: Env>(env: &E, endpoints: &[Endpoint]) -> bool {
+    for endpoint in endpoints {
+        let address = HostPort { host: endpoint.host.to_string(), port: endpoint.port };
+        let connect = async {
+            for address in resolve(env, &address).await.unwrap_or_default() {
+                if env.connect(address).await.is_ok() {
+                    return true;
+                }
+            }
+            false
+        };
+        let timeout = async {
+            env.sleep_until(env.now().plus_ms(PROBE_TIMEOUT_MS)).await;
+            false
+        };
+        if race(connect, timeout).await {
+            return true;
+        }
+    }
+    false
 }

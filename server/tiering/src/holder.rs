@@ -153,7 +153,14 @@ pub(crate) async fn keep(tiering: &Tiering, is_unused: bool) -> Result<(), Tieri
         new.token = next_token(tiering, &tokens, &old.token).await.unwrap_or(new.token);
     }
     if new != old {
-        Holder { time_ms: host.wall_ms(), ..new }.write(&**store, place, condition).await?;
+        // Only deletions can free a full bucket, so the stored token stays valid if its successor cannot be written.
+        let is_optional = has_token && recovery == old.recovery;
+        new.time_ms = host.wall_ms();
+        if let Err(error) = new.write(&**store, place, condition).await
+            && (error.kind == ErrorKind::Conflict || !is_optional)
+        {
+            return Err(error.into());
+        }
         standing.next_rotation.set(host.now().plus_ms(host.settings().checkpoint_interval_ms));
     }
     standing.held.set(Some(recovery));

@@ -155,3 +155,15 @@ fn a_single_node_keeps_the_prefix_if_a_new_token_does_not_reach_the_store() {
     }
     assert!(host.files.borrow()[TOKEN_FILE].len() < 50);
 }
+
+#[test]
+fn a_single_node_keeps_the_prefix_while_the_bucket_is_full() {
+    let (host, store) = (node(true), Rc::<MemoryStore>::default());
+    assert_eq!(Process::start(&host, &store).refusal(), None);
+    let before = store.objects.borrow().clone();
+    store.is_full.set(true);
+    assert_eq!(Process::start(&host, &store).refusal(), None);
+    store.is_full.set(false);
+    assert_eq!(Process::start(&host, &store).refusal(), None);
+    assert_ne!(*store.objects.borrow(), before, "the token is replaced again");
+}

@@ -267,6 +267,8 @@ type Objects = BTreeMap<String, Bytes>;
 pub(crate) struct MemoryStore {
     pub objects: Rc<RefCell<Objects>>,
     pub is_down: Cell<bool>,
+    /// Makes conditional writes fail.
+    pub is_full: Cell<bool>,
 }
 
 impl MemoryStore {
@@ -314,6 +316,9 @@ impl Store for MemoryStore {
 
     fn put_if(&self, key: &str, bytes: Bytes, condition: Condition) -> Pending<Version> {
         self.answer(|all| {
+            if self.is_full.get() {
+                return Err(ErrorKind::Misconfigured);
+            }
             let found = all.get(key).map(version).map_or(Condition::Absent, Condition::Matches);
             if found != condition && all.get(key) != Some(&bytes) {
                 return Err(ErrorKind::Conflict);

@@ -133,9 +133,11 @@ pub(crate) async fn keep(tiering: &Tiering, is_unused: bool) -> Result<(), Tieri
     let (found, condition) = Holder::read(&**store, place.0, place.1).await?;
     let (image, is_restored) = (host.image(), tokens.first().is_some_and(|it| is_claim(it)));
     let (recovery, old) = (image.recovery(), found.clone().unwrap_or_default());
+    // A lifecycle rule may remove the object, which a cluster writes only once.
+    let has_held = standing.held.get() == Some(recovery);
     // A broker that runs through a recovery is no copy.
     let has_quorum = [Some(recovery), standing.held.get()].contains(&Some(old.recovery))
-        || (found.is_none() && has_noted_recovery(tiering, recovery).await?);
+        || (found.is_none() && (has_held || has_noted_recovery(tiering, recovery).await?));
     let has_token = !host.is_single_node()
         || if old.token.is_empty() { !is_restored } else { tokens.contains(&old.token) };
     if !(has_quorum && has_token || found.is_none() && is_unused) {

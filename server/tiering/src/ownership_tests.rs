@@ -167,3 +167,13 @@ fn a_single_node_keeps_the_prefix_while_the_bucket_is_full() {
     assert_eq!(Process::start(&host, &store).refusal(), None);
     assert_ne!(*store.objects.borrow(), before, "the token is replaced again");
 }
+
+#[test]
+fn a_running_broker_writes_a_holder_again_that_has_disappeared() {
+    let (host, store) = (node(false), Rc::<MemoryStore>::default());
+    recover_quorum(&host, 1);
+    let running = Process::start(&host, &store);
+    assert_eq!(running.refusal(), None);
+    store.objects.borrow_mut().retain(|key, _| key == NAME);
+    assert_eq!([running.refusal(), Process::start(&host, &store).refusal()], [None, None]);
+}

@@ -18,14 +18,18 @@ const ORDERS: TopicPartition = TopicPartition { topic_id: Uuid(700), partition: 
 fn node(is_single_node: bool) -> Rc<TestHost> {
     let host = TestHost::new();
     host.is_single_node.set(is_single_node);
-    host.create_topic("orders", ORDERS.topic_id, 1);
+    create_tiered(&host, "orders", ORDERS.topic_id, 1);
+    host
+}
+
+fn create_tiered(host: &TestHost, name: &str, id: Uuid, partitions: i32) {
+    host.create_topic(name, id, partitions);
     host.apply(record::Config {
         resource_type: 2,
-        resource_name: "orders".into(),
+        resource_name: name.into(),
         name: "remote.storage.enable".into(),
         value: Some("true".into()),
     });
-    host
 }
 
 /// Changes the metadata as the `number`th `recover-quorum` does.
@@ -49,6 +53,16 @@ impl Process {
         let refusal = self.0.run(ensure(&self.1)).err().map(|error| error.to_string());
         assert_eq!(refusal, self.1.current_stats().store_problem);
         refusal
+    }
+
+    /// Adds a finished segment to the catalog, and returns the key of its manifest.
+    fn record_upload(&self, id: TopicPartition, topic: &str) -> String {
+        let segment = finished(&[(0, 0)], 10);
+        let started =
+            crate::catalog::RemoteSegment { state: Default::default(), ..segment.clone() };
+        self.0.run(self.1.catalog.add(id, topic, &started)).unwrap();
+        self.0.run(self.1.catalog.finish(id, segment.id, None)).unwrap();
+        self.1.keys(id, topic, &segment).unwrap().manifest
     }
 
     fn take_over(&self) {
@@ -80,12 +94,9 @@ fn expect_harmless(original: &Process, copy: &Rc<TestHost>, store: &Rc<MemorySto
 fn a_place_without_the_uploaded_segments_is_left_alone_until_they_are_there() {
     let (host, [right, claimed, empty]) = (node(false), <[Rc<MemoryStore>; 3]>::default());
     assert_eq!(Process::start(&host, &claimed).refusal(), None);
-    let (process, segment) = (Process::start(&host, &right), finished(&[(0, 0)], 10));
+    let process = Process::start(&host, &right);
     assert_eq!(process.refusal(), None);
-    let started = crate::catalog::RemoteSegment { state: Default::default(), ..segment.clone() };
-    host.run(process.1.catalog.add(ORDERS, "orders", &started)).unwrap();
-    host.run(process.1.catalog.finish(ORDERS, segment.id, None)).unwrap();
-    let manifest = process.1.keys(ORDERS, "orders", &segment).unwrap().manifest;
+    let manifest = process.record_upload(ORDERS, "orders");
     right.objects.borrow_mut().insert(manifest, "{}".into());
     for wrong in [&claimed, &empty] {
         let before = wrong.objects.borrow().clone();
@@ -176,4 +187,18 @@ fn a_running_broker_writes_a_holder_again_that_has_disappeared() {
     assert_eq!(running.refusal(), None);
     store.objects.borrow_mut().retain(|key, _| key == NAME);
     assert_eq!([running.refusal(), Process::start(&host, &store).refusal()], [None, None]);
+}
+
+#[test]
+fn the_lost_objects_of_one_topic_do_not_stop_the_uploads_of_the_others() {
+    let (host, store) = (node(false), Rc::<MemoryStore>::default());
+    create_tiered(&host, "archive", Uuid(600), 20);
+    let process = Process::start(&host, &store);
+    assert_eq!(process.refusal(), None);
+    for partition in 0..20 {
+        process.record_upload(TopicPartition { topic_id: Uuid(600), partition }, "archive");
+    }
+    let manifest = process.record_upload(ORDERS, "orders");
+    store.objects.borrow_mut().insert(manifest, "{}".into());
+    assert_eq!(Process::start(&host, &store).refusal(), None);
 }

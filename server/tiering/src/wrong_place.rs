@@ -19,8 +19,11 @@ pub(crate) async fn check(tiering: &Tiering, has_claimed: bool) -> Result<(), Ti
         return Ok(());
     }
     let topics = image.topics.iter().filter(|it| is_tiered(&image.configs, &it.name));
-    for (topic, partition) in topics.flat_map(|it| it.partitions.iter().map(move |p| (it, p.index)))
-    {
+    let partitions = topics.flat_map(|it| it.partitions.iter().map(move |p| (it, p.index)));
+    let mut partitions = Vec::from_iter(partitions);
+    // The topics take turns, so that one whose objects are lost does not use up the lookups.
+    partitions.sort_unstable_by_key(|(topic, partition)| (*partition, topic.id));
+    for (topic, partition) in partitions {
         let id = TopicPartition { topic_id: topic.id, partition };
         let segments = match catalog.since(id, began).await {
             Err(_) if has_claimed => return Ok(()),

@@ -35,6 +35,8 @@ pub(crate) struct ReplicaRepair<E: Env> {
     handed_over: BTreeSet<TopicPartition>,
     /// The segments whose failure has been logged.
     failed: BTreeSet<CorruptSegment>,
+    /// Whether an attempt has filled the disk since the last pause.
+    lacks_space: bool,
 }
 
 impl<E: Env> ReplicaRepair<E> {
@@ -47,7 +49,7 @@ impl<E: Env> ReplicaRepair<E> {
         let source = client.record_source()?;
         let (storage, client) = (storage.clone(), client.clone());
         let (handed_over, failed) = Default::default();
-        Some(Self { storage, client, source, node_id, handed_over, failed })
+        Some(Self { storage, client, source, node_id, handed_over, failed, lacks_space: false })
     }
 
     /// Returns when no segment is corrupt, or the broker stops.
@@ -60,6 +62,9 @@ impl<E: Env> ReplicaRepair<E> {
             }
             for segment in segments {
                 self.attempt(segment).await;
+            }
+            if std::mem::take(&mut self.lacks_space) {
+                delay_ms = RETRY_MS_MAX;
             }
             let mut waited_ms = 0;
             while waited_ms < delay_ms && !self.client.is_stopping() {
@@ -102,7 +107,10 @@ impl<E: Env> ReplicaRepair<E> {
                     tracing::warn!(%partition, %error,
                         "cannot repair a segment from other replicas: it stays as it is, and the broker keeps trying");
                 }
-                if !error.is_corruption && !error.is_read_error {
+                if error.is_full {
+                    // The incomplete copy is removed, so appends have space again. A report would get the broker fenced.
+                    self.lacks_space = true;
+                } else if !error.is_corruption && !error.is_read_error {
                     self.client.push(Event::JobFailed(error));
                 }
             }

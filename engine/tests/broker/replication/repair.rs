@@ -211,3 +211,17 @@ fn a_replica_keeps_its_records_until_another_has_the_corrupt_ones() {
     pass(&node, 60_000);
     expect_intact(&node, "they are corrupt in different places");
 }
+
+#[test]
+fn a_repair_without_space_waits_and_does_not_report_a_full_disk() {
+    let node = damaged(1, Damage::Flip(0));
+    assert_eq!(unreadable(&node), [1]);
+    node.sim.add_fault(FaultRule::Next(OpKind::Write, ".log.cleaned".to_owned(), Fault::NoSpace));
+    connect(&node, log());
+    pass(&node, 10_000);
+    assert_eq!(node.sim.triggered_faults().len(), 1);
+    assert_eq!(node.client.signals().disks.full_count(), 0);
+    assert_eq!(unreadable(&node), [1], "the next attempt would fill the disk again");
+    pass(&node, 60_000);
+    expect_intact(&node, "there is space");
+}

@@ -13,6 +13,9 @@ use crate::config::{self, ConfigErrors, HostEnvironment, Level, LoadedConfig, dy
 pub(super) const CLUSTER: &str =
     "process.roles=broker\nnode.id=1\ncontroller.quorum.bootstrap.servers=localhost:9093\n";
 
+/// Ends the default of a setting that turns short sessions off with any value.
+pub(super) const SHORT_SESSION: &str = ", or less in a [short session](controllers.md#sessions)";
+
 /// Configurations in which a setting can have different consequences: the words for the reader, and the parts of the file.
 pub(super) const SETUPS: [(&str, [&str; 2]); 6] = [
     ("on a single node", ["", ""]),
@@ -134,7 +137,10 @@ pub(super) fn default(definition: &Definition) -> String {
         "socket.send.buffer.bytes" => buffer(network.send_buffer_bytes),
         "socket.receive.buffer.bytes" => buffer(network.receive_buffer_bytes),
         "socket.listen.backlog.size" => format!("`{}`", network.backlog),
-        "controller.socket.timeout.ms" => format!("`{}`", controllers.response_ms),
+        "controller.socket.timeout.ms" => format!("`{}`{SHORT_SESSION}", controllers.response_ms),
+        "broker.heartbeat.interval.ms" | "broker.session.timeout.ms" => {
+            format!("{defined}{SHORT_SESSION}")
+        }
         "socket.connection.setup.timeout.ms" => {
             format!("{defined} for brokers, `{}` for controllers", controllers.connect_ms)
         }

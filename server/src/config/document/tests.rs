@@ -100,7 +100,16 @@ fn setting_the_documented_default_changes_nothing() {
             let mut results = Vec::new();
             for value in values {
                 match load(&base, &[format!("{name}={value}")]) {
-                    Ok(loaded) => results.push(derived(&loaded.config)),
+                    Ok(mut loaded) => {
+                        let cluster = loaded.config.cluster.as_mut();
+                        if let Some(cluster) =
+                            cluster.filter(|_| cell.ends_with(super::probe::SHORT_SESSION))
+                        {
+                            assert!(!cluster.accepts_short_session, "{name}");
+                            cluster.accepts_short_session = true;
+                        }
+                        results.push(derived(&loaded.config));
+                    }
                     Err(errors) => {
                         mismatches.push(format!("{name}={value} with {base:?}: {errors}"))
                     }

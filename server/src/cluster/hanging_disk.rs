@@ -10,6 +10,8 @@ use millrace_engine::types::Nanos;
 const SLOW_MS: u64 = 1_000;
 /// A disk that stalls for this long hangs, if those of the other brokers are known not to be slow.
 const HANGING_MS: u64 = 4_000;
+/// The same if the controllers do not compare stalls, as Kafka's. Storage that is slow for all brokers must not reach it.
+const UNCOMPARED_HANGING_MS: u64 = 30_000;
 /// How much longer a write may stall that no append waits for. Idle brokers write every 5 s, so they notice a common stall meanwhile.
 const BACKGROUND_GRACE_MS: u64 = 6_000;
 /// For how long a disk must not hang until its replicas return.
@@ -52,6 +54,8 @@ impl LogDir {
 /// The stalls of a broker's log directories.
 #[derive(Debug, Default)]
 pub struct HangingDisks {
+    /// Whether the active controller never reports the stalls of other brokers.
+    pub is_uncompared: bool,
     observed_at: Nanos,
     /// The time that has counted so far.
     clock_ms: u64,
@@ -116,6 +120,7 @@ impl HangingDisks {
     pub fn judge(&mut self, others_ms: Option<u64>) -> Vec<(usize, bool)> {
         // If all disks stall, the limit grows faster than the stall. Without news of the others, it is 8 s.
         let limit_ms = match others_ms.unwrap_or(SLOW_MS) {
+            _ if self.is_uncompared => UNCOMPARED_HANGING_MS,
             ..SLOW_MS => HANGING_MS,
             others_ms => others_ms.saturating_mul(4).saturating_add(HANGING_MS),
         };
@@ -184,6 +189,14 @@ mod tests {
             drop(write);
             assert_eq!(next_change(disks, shards, |_| None), Some((5, (1, false))));
         }
+    }
+
+    #[test]
+    fn a_disk_gets_half_a_minute_if_the_controllers_do_not_compare() {
+        let (mut disks, shards) =
+            (HangingDisks { is_uncompared: true, ..Default::default() }, Shards::default());
+        let _write = shards[0].begin(WriteKind::Wal);
+        assert_eq!(next_change(&mut disks, &shards, |_| None), Some((30, (0, true))));
     }
 
     #[test]

@@ -188,6 +188,7 @@ impl<E: Env> Member<E> {
         }
         let short_session_ms = u64::try_from(response.short_session_ms).ok().filter(|ms| *ms > 0);
         self.short_session_ms.set(short_session_ms);
+        self.hanging_disks.borrow_mut().is_uncompared = response.controller_epoch < 0;
         self.withdraw_hanging_disks(u64::try_from(response.others_stall_ms).ok());
         let is_urgent = !response.is_caught_up && response.is_fenced || sent.wants_shutdown;
         Some(if is_urgent {

@@ -484,7 +484,7 @@ impl Shard {
                 effects.push(caller.of(&call).with(self.log_dir_assignments()));
             }
             Call::PreferLogDir(call) => self.on_prefer_log_dir(caller.of(&call), &call, effects),
-            Call::BeginRepair(call) => self.on_begin_repair(caller.of(&call), &call, effects),
+            Call::BeginRepair(call) => self.on_begin_repair(now, caller.of(&call), &call, effects),
             Call::FinishRepair(call) => self.on_finish_repair(now, caller.of(&call), call, effects),
             Call::WithdrawReplicas(call) => self.on_withdraw(caller.of(&call), call, effects),
             Call::ApplyMetadata(call) => {

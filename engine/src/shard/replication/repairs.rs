@@ -46,6 +46,8 @@ pub struct RepairPlan {
     pub epochs: LeaderEpochs,
     /// The log start offset.
     pub log_start: Offset,
+    /// Whether other replicas may have dropped tombstones of the segment that this log has not applied to its earlier records yet.
+    pub may_lack_tombstones: bool,
     /// How to index the new segment.
     pub index_rules: IndexRules,
 }
@@ -71,15 +73,21 @@ pub struct FinishRepair {
 impl Shard {
     pub(in crate::shard) fn on_begin_repair(
         &mut self,
+        now: Clock,
         reply_to: ReplyTo<BeginRepair>,
         call: &BeginRepair,
         effects: &mut Vec<Effect>,
     ) {
-        let start = self.begin_repair(call, effects);
+        let start = self.begin_repair(now, call, effects);
         effects.push(reply_to.with(start));
     }
 
-    fn begin_repair(&mut self, call: &BeginRepair, effects: &mut Vec<Effect>) -> RepairStart {
+    fn begin_repair(
+        &mut self,
+        now: Clock,
+        call: &BeginRepair,
+        effects: &mut Vec<Effect>,
+    ) -> RepairStart {
         let id = self.partitions.iter().find_map(|(id, state)| match state {
             PartitionState::Open(partition) if partition.dir == call.dir => Some(*id),
             _ => None,
@@ -90,6 +98,8 @@ impl Shard {
             has_others && !self.moves.is_moving(*id) && !self.full_disk.blocks(*id)
         };
         let id = id.filter(|id| !self.is_offline && !self.is_closing && is_possible(id));
+        let log = id.and_then(|id| Some(self.partition(id)?.log_id()));
+        let clean_offset = log.and_then(|log| self.cleaner.clean_offsets().get(&log).copied());
         let Some((id, partition)) = id.and_then(|id| Some((id, self.partition_mut(id)?))) else {
             return RepairStart::Later;
         };
@@ -114,7 +124,10 @@ impl Shard {
         let Some(&segment) = rest.first().filter(|it| it.base_offset == call.segment) else {
             return RepairStart::Gone;
         };
+        let age_ms = now.wall_ms.saturating_sub(segment.oldest_ms());
         let plan = RepairPlan {
+            may_lack_tombstones: clean_offset.unwrap_or(0) < segment.next_offset
+                && age_ms >= partition.config.delete_retention_ms,
             partition: id,
             segment,
             earlier: earlier.to_vec(),

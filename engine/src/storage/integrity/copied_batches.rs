@@ -23,6 +23,8 @@ pub(super) struct SegmentRules<'a> {
     pub epochs: &'a LeaderEpochs,
     /// Compaction may have removed records before this offset.
     pub gaps_end: Offset,
+    /// Whether a copy must have a record for every offset nevertheless. A missing one may be a tombstone that this log still needs.
+    pub may_lack_tombstones: bool,
     /// The base offset of the next segment.
     pub end_offset: Offset,
 }
@@ -78,6 +80,12 @@ impl SegmentRules<'_> {
                 result = self.add(&mut copied, &batch, wanted.end);
             }
         });
+        let records: i64 = copied.headers.iter().map(|it| i64::from(it.record_count)).sum();
+        if self.may_lack_tombstones && records < copied.next_offset - wanted.start {
+            return Err(
+                "it has compacted these offsets, and may have dropped tombstones".to_owned()
+            );
+        }
         if copied.next_offset > wanted.start {
             return Ok(copied);
         }
@@ -128,7 +136,12 @@ mod tests {
         let mut epochs = LeaderEpochs::default();
         epochs.assign(3, 0);
         let verify = |gaps_end, records: &[u8]| {
-            let rules = SegmentRules { epochs: &epochs, gaps_end, end_offset: 20 };
+            let rules = SegmentRules {
+                epochs: &epochs,
+                gaps_end,
+                may_lack_tombstones: false,
+                end_offset: 20,
+            };
             rules.verify(records, &(5..7)).map(|it| (it.headers.len(), it.next_offset)).ok()
         };
         let intact = records(&[(4, 3), (5, 3), (6, 3), (7, 3)]);
@@ -138,6 +151,14 @@ mod tests {
         assert_eq!(verify(0, &records(&[(6, 3)])), None, "Kafka skips a lost segment");
         assert_eq!(verify(0, &records(&[(9, 3)])), None);
         assert_eq!(verify(Offset::MAX, &records(&[(9, 4)])), Some((0, 7)), "it is compacted");
+        let rules = SegmentRules {
+            epochs: &epochs,
+            gaps_end: Offset::MAX,
+            may_lack_tombstones: true,
+            end_offset: 20,
+        };
+        assert!(rules.verify(&intact, &(5..7)).is_ok());
+        assert!(rules.verify(&records(&[(6, 3)]), &(5..7)).is_err(), "5 may have been a tombstone");
         let mut flipped = records(&[(5, 3)]);
         *flipped.last_mut().unwrap() ^= 1;
         assert_eq!((verify(0, &flipped), verify(0, &[])), (None, None));

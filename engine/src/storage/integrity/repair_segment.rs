@@ -146,7 +146,9 @@ impl<E: Env> SegmentRepair<E> {
         let gaps_end = metadata.gaps_end.unwrap_or(0);
         let gaps_end = if metadata.is_compacted { Offset::MAX } else { gaps_end };
         let end_offset = plan.segment.next_offset;
-        let rules = SegmentRules { epochs: &plan.epochs, gaps_end, end_offset };
+        let may_lack_tombstones = metadata.is_compacted && plan.may_lack_tombstones;
+        let rules =
+            SegmentRules { epochs: &plan.epochs, gaps_end, may_lack_tombstones, end_offset };
         let prepared = async {
             let (new, needs_recovery) = self.write(plan, &rules, sources).await?;
             let turn = self.wait(dir.segment_deletions.acquire()).await?;

@@ -22,6 +22,8 @@ use crate::types::{NodeId, TopicPartition};
 /// The delay before the second attempt. It doubles up to the limit. All times are in milliseconds.
 const RETRY_MS_MIN: u64 = 250;
 const RETRY_MS_MAX: u64 = 60_000;
+/// The limit while attempts write a segment before they fail.
+const COSTLY_RETRY_MS_MAX: u64 = 3_600_000;
 /// How long a leader waits for the controllers to elect another one, and how often it looks.
 const HAND_OVER_MS_MAX: u64 = 5_000;
 const HAND_OVER_CHECK_MS: u64 = 50;
@@ -37,6 +39,8 @@ pub(crate) struct ReplicaRepair<E: Env> {
     failed: BTreeSet<CorruptSegment>,
     /// Whether an attempt has filled the disk since the last pause.
     lacks_space: bool,
+    /// Whether one has written a segment in vain.
+    was_costly: bool,
 }
 
 impl<E: Env> ReplicaRepair<E> {
@@ -49,7 +53,16 @@ impl<E: Env> ReplicaRepair<E> {
         let source = client.record_source()?;
         let (storage, client) = (storage.clone(), client.clone());
         let (handed_over, failed) = Default::default();
-        Some(Self { storage, client, source, node_id, handed_over, failed, lacks_space: false })
+        Some(Self {
+            storage,
+            client,
+            source,
+            node_id,
+            handed_over,
+            failed,
+            lacks_space: false,
+            was_costly: false,
+        })
     }
 
     /// Returns when no segment is corrupt, or the broker stops.
@@ -64,7 +77,7 @@ impl<E: Env> ReplicaRepair<E> {
                 self.attempt(segment).await;
             }
             if std::mem::take(&mut self.lacks_space) {
-                delay_ms = RETRY_MS_MAX;
+                delay_ms = delay_ms.max(RETRY_MS_MAX);
             }
             let mut waited_ms = 0;
             while waited_ms < delay_ms && !self.client.is_stopping() {
@@ -74,7 +87,12 @@ impl<E: Env> ReplicaRepair<E> {
                     delay_ms = RETRY_MS_MIN;
                 }
             }
-            delay_ms = RETRY_MS_MAX.min(delay_ms * 2);
+            let limit_ms = if std::mem::take(&mut self.was_costly) {
+                COSTLY_RETRY_MS_MAX
+            } else {
+                RETRY_MS_MAX
+            };
+            delay_ms = limit_ms.min(delay_ms * 2);
         }
     }
 
@@ -103,6 +121,7 @@ impl<E: Env> ReplicaRepair<E> {
             Ok(_) => tracing::info!(%partition, segment, "repaired a segment from other replicas"),
             Err(Abort::Cancelled) => {}
             Err(Abort::Failed(error)) => {
+                self.was_costly |= repair.has_written();
                 if self.failed.insert(corrupt.clone()) {
                     tracing::warn!(%partition, %error,
                         "cannot repair a segment from other replicas: it stays as it is, and the broker keeps trying");

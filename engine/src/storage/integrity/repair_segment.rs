@@ -3,6 +3,7 @@
 //! The old file stays until every batch of the new one is verified and flushed. `docs/internals/decisions/0020-changing-logs.md` has the
 //! steps after a crash.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::rc::Rc;
@@ -51,6 +52,7 @@ pub(crate) struct SegmentRepair<E: Env> {
     storage: Storage<E>,
     dir: DirGuard,
     base_offset: Offset,
+    has_written: Cell<bool>,
     _reads: Rc<()>,
     _running: RunningJobGuard,
 }
@@ -82,6 +84,7 @@ impl<E: Env> Storage<E> {
         (dir.incarnation == segment.incarnation && !self.is_stopping()).then(|| SegmentRepair {
             storage: self.clone(),
             base_offset: segment.base_offset,
+            has_written: Cell::new(false),
             _reads: Rc::clone(&dir.long_reads),
             _running: self.track_running(),
             dir,
@@ -104,6 +107,11 @@ impl<E: Env> SegmentRepair<E> {
     /// Whether the partition is still open as it was when the repair began.
     pub(crate) fn is_current(&self) -> bool {
         !self.dir.is_removed()
+    }
+
+    /// Whether the attempt has begun to write the new segment.
+    pub(crate) fn has_written(&self) -> bool {
+        self.has_written.get()
     }
 
     fn check_cancelled(&self) -> Result<(), Abort> {
@@ -196,6 +204,7 @@ impl<E: Env> SegmentRepair<E> {
         for (_, offsets) in holes.iter().filter(|(_, offsets)| !offsets.is_empty()) {
             self.fetch(rules, sources, offsets).await?;
         }
+        self.has_written.set(true);
         let before = (plan.earlier.as_slice(), base);
         let mut output = Output {
             producers: storage.producers_before(dir, plan.index_rules, before, None).await?,

@@ -68,8 +68,7 @@ def candidates(cluster, old_controller):
     return {
         elsewhere: ("belong to cluster", "controller.quorum.bootstrap.servers", "empty log directories"),
         renumbered: ("belongs to node.id 13", "correct node.id"),
-        Candidate(cluster, "id-in-use", 1, {"broker.session.timeout.ms": REGISTRATION_MS // 4, "broker.heartbeat.interval.ms": 200}):
-            ("node.id=1", "stop it", "node.id of its own", "stays refused"),
+        Candidate(cluster, "id-in-use", 1, {}): ("node.id=1", "stop it", "node.id of its own", "stays refused"),
         Candidate(cluster, "unknown-listener", 14, {"inter.broker.listener.name": "REPLICATION"}):
             ("inter.broker.listener.name", "REPLICATION"),
         Candidate(cluster, "old-controllers", 15, {"controller.quorum.bootstrap.servers": old_controller.address}):

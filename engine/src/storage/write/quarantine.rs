@@ -20,7 +20,7 @@ use crate::storage::recovery::segment_scan::Patch;
 use crate::storage::scheduler::partition_dirs::DirRemoval;
 use crate::storage::write::delete::deleted_path;
 use crate::storage::write::seal::replace_file;
-use crate::storage::{Storage, none_if_missing, read_error, storage_error};
+use crate::storage::{Storage, is_full, none_if_missing, read_error, storage_error};
 use crate::types::{Offset, Uuid};
 use crate::wal::replay::RedoRecord;
 
@@ -33,8 +33,14 @@ pub(crate) async fn quarantine_partition<E: Env>(
 ) {
     storage.end_incarnation(&removal).await;
     let target = quarantined_path(storage.env(), &dir, &note.topic, partition.partition);
-    let renamed = storage.retry_while_full(async || storage.env().rename(&dir, &target).await);
-    let renamed = none_if_missing(renamed.await);
+    let mut renamed = storage.env().rename(&dir, &target).await;
+    if renamed.as_ref().is_err_and(is_full) {
+        tracing::error!(directory = %dir.display(),
+            "disk full: the broker applies no metadata until it has quarantined this directory (free space, or restart the broker)");
+        renamed =
+            storage.retry_while_full(async || storage.env().rename(&dir, &target).await).await;
+    }
+    let renamed = none_if_missing(renamed);
     removal.release_name();
     let mut is_reported = false;
     let result = match renamed {
@@ -44,6 +50,12 @@ pub(crate) async fn quarantine_partition<E: Env>(
             let permit = storage.0.open_permits.acquire().await;
             let result = storage.complete_quarantine(&target, &redo, &note).await;
             drop(permit);
+            // An operator may give the directory up to free the space.
+            if result.is_err()
+                && matches!(none_if_missing(storage.env().list_dir(&target).await), Ok(None))
+            {
+                break Ok(());
+            }
             if !result.as_ref().is_err_and(|failure| failure.is_full) || storage.is_stopping() {
                 break result.inspect(|()| report_quarantine(&dir, &target, &note));
             }

@@ -1,5 +1,6 @@
 //! A replica that leaves the metadata is deleted only if the broker has replayed the record that says so.
 
+use millrace_engine::io::sim::{Fault, FaultRule, OpKind};
 use millrace_engine::metadata::loader::{LoadedMetadata, MetadataLoader};
 use millrace_engine::metadata::snapshot;
 
@@ -12,6 +13,11 @@ const VALUE: &[u8] = b"precious";
 
 /// A running broker that leads `t-0` alone. The records are only in its write-ahead log and its memory.
 fn broker_with_records(seed: u64) -> (Sim, Controllers) {
+    let (sim, controllers, _) = broker_with_records_and_signals(seed);
+    (sim, controllers)
+}
+
+fn broker_with_records_and_signals(seed: u64) -> (Sim, Controllers, BrokerSignals) {
     let (sim, controllers) = (Sim::new(seed), Controllers::new(WITH_DIRECTORIES, Uuid(400)));
     controllers.append(record::RemoveTopic { topic_id: TOPIC });
     let quorum = controllers.clone();
@@ -23,8 +29,8 @@ fn broker_with_records(seed: u64) -> (Sim, Controllers) {
             append_value(&client, "t", VALUE).await.unwrap();
         }
     };
-    controllers.run(&sim, settings(2), |_| true, populate).unwrap();
-    (sim, controllers)
+    let signals = controllers.run(&sim, settings(2), |_| true, populate).unwrap();
+    (sim, controllers, signals)
 }
 
 fn create_topic(controllers: &Controllers, topic_id: Uuid, log_dir: Uuid) {
@@ -106,6 +112,24 @@ fn running_broker_quarantines_a_replica_that_a_snapshot_lacks() {
         sim.power_cut();
         assert_eq!(quarantined_records(&sim), RECORDS);
     }
+}
+
+#[test]
+fn removing_a_quarantine_that_waits_for_space_does_not_fail_the_disk() {
+    let (sim, controllers, signals) = broker_with_records_and_signals(4);
+    for _ in 0..10 {
+        sim.add_fault(FaultRule::Next(OpKind::SyncDir, "-stray".to_owned(), Fault::NoSpace));
+    }
+    delete(&controllers);
+    replace_log(&controllers);
+    run_for_a_second(&sim);
+    assert!(!sim.triggered_faults().is_empty());
+    let name = list(&sim, LOG_DIR).into_iter().find(|name| name.ends_with("-stray")).unwrap();
+    let (env, path) = (sim.env(0), Path::new(LOG_DIR).join(name));
+    sim.run(async move { env.remove_dir(&path).await }).unwrap().unwrap();
+    sim.clear_faults();
+    sim.run_until(sim.now().plus_ms(3_000));
+    assert!(!signals.disks.has_failed(0));
 }
 
 #[test]

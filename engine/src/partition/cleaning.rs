@@ -35,10 +35,12 @@ impl DirtyLog {
 
 impl<W> Partition<W> {
     /// Returns what can be cleaned now. The records before `clean_offset` were cleaned before. None if the topic is not
-    /// compacted.
+    /// compacted, or its compaction is suspended.
     #[must_use]
     pub fn dirty_log(&self, clean_offset: Option<Offset>, now_ms: TimestampMs) -> Option<DirtyLog> {
         if !self.config.cleanup_policy.compact
+            // The lag alone would not keep the tombstones of earlier cleanings.
+            || self.config.min_compaction_lag_ms == i64::MAX
             || self.unrecoverable_tail.is_some()
             || self.tier.is_in_use()
         {
@@ -203,6 +205,12 @@ mod tests {
     fn logs_that_are_not_compacted_are_never_dirty() {
         let log = log(|config| config.cleanup_policy.compact = false);
         assert_eq!(log.dirty_log(None, 0), None);
+    }
+
+    #[test]
+    fn suspended_compaction_leaves_the_clean_part_alone_too() {
+        let log = log(|config| config.min_compaction_lag_ms = i64::MAX);
+        assert_eq!(log.dirty_log(Some(200), 1_000 * HOUR_MS), None);
     }
 
     #[test]

@@ -136,7 +136,7 @@ pub(super) async fn heartbeat<E: Env>(
                 is_caught_up: reply.is_caught_up,
                 is_fenced: reply.is_fenced,
                 should_shut_down: reply.should_shut_down,
-                controller_epoch: reply.controller_epoch,
+                controller_epoch: if request.reports_logs { reply.controller_epoch } else { -1 },
                 ..Default::default()
             }
         }

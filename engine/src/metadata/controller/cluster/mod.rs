@@ -76,7 +76,7 @@ impl Controller {
             voters: Vec::new(),
             sessions: Sessions::new(&cluster, &image.cluster, now),
             schedule: Schedule::new(&cluster, now),
-            logs: ReportedLogs::default(),
+            logs: ReportedLogs::new(now),
             departures: Departures::default(),
         };
         let embedded = Self::new(settings, broker_config, image, next_offset, epoch);

@@ -237,9 +237,12 @@ impl Target<'_> {
         let candidate = |&id: &NodeId| {
             let broker = self.image.cluster.broker(id).filter(|_| self.leaving != Some(id));
             let log_of = |broker| self.cluster.replica_log(broker, at, self.current);
+            let is_returning = self.crash.is_some_and(|it| it.broker == id && it.reports_logs);
+            let unregistered =
+                if is_returning { ReplicaLog::Pending } else { ReplicaLog::Unavailable };
             Candidate {
                 id,
-                log: broker.map_or(ReplicaLog::Unavailable, log_of),
+                log: broker.map_or(unregistered, log_of),
                 can_lead: self.can_lead(id),
                 is_unverified: self.unverified.contains(&id),
                 has_just_left: self.cluster.departures.is_recent(at, id),

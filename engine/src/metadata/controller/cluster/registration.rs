@@ -67,6 +67,9 @@ impl Controller {
             };
             let epoch = batch.next_offset();
             record.broker_epoch = epoch;
+            if crash.reports_logs {
+                self.cluster.logs.on_registration(id, self.cluster.now);
+            }
             if !has_stopped && !crash.has_flushed {
                 self.cluster.departures.on_loss(id, epoch);
             }

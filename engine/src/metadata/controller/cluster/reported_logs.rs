@@ -12,6 +12,8 @@ use crate::types::{Nanos, NodeId, TopicPartition};
 
 /// How long elections wait for a fenced broker to open its logs. Milliseconds.
 const FENCED_WAIT_MS_MAX: u64 = 60_000;
+/// How long they wait for its first heartbeat after its registration, or after this controller has become active. Milliseconds.
+const FIRST_HEARTBEAT_WAIT_MS: u64 = 5_000;
 
 /// What the controller knows of a replica.
 #[derive(Debug, Clone, Copy)]
@@ -36,6 +38,9 @@ struct Sender {
 
 #[derive(Debug, Default)]
 pub struct ReportedLogs {
+    activated_at: Nanos,
+    /// When brokers that report their logs have registered with this controller.
+    registered_at: BTreeMap<NodeId, Nanos>,
     senders: BTreeMap<NodeId, Sender>,
     /// The reports, each with the epoch of the broker that has sent it.
     by_partition: BTreeMap<TopicPartition, BTreeMap<NodeId, (i64, LogReport)>>,
@@ -46,6 +51,14 @@ pub struct ReportedLogs {
 }
 
 impl ReportedLogs {
+    pub(super) fn new(now: Nanos) -> Self {
+        Self { activated_at: now, ..Self::default() }
+    }
+
+    pub(super) fn on_registration(&mut self, broker: NodeId, now: Nanos) {
+        self.registered_at.insert(broker, now);
+    }
+
     /// Stores the reports of a heartbeat.
     pub(super) fn on_heartbeat(
         &mut self,
@@ -105,9 +118,12 @@ impl ClusterState {
         has_news
     }
 
-    /// A session begins only at the end of the heartbeat that unfences its broker.
+    /// A fenced broker gets a session only at the end of its first heartbeat.
     fn is_running(&self, broker: &BrokerImage) -> bool {
-        !broker.fenced || self.sessions.get(broker.id).is_some()
+        let since = self.logs.registered_at.get(&broker.id).unwrap_or(&self.logs.activated_at);
+        let may_be_starting = self.logs.sender(broker).is_none()
+            && self.now.ms_since(*since) <= FIRST_HEARTBEAT_WAIT_MS;
+        !broker.fenced || self.sessions.get(broker.id).is_some() || may_be_starting
     }
 
     fn is_overdue(&self, broker: &BrokerImage) -> bool {

@@ -170,6 +170,26 @@ fn last_leader_waits_for_the_logs_of_running_replicas() {
 }
 
 #[test]
+fn last_leader_waits_for_the_first_heartbeat_of_a_broker_that_has_registered() {
+    for fails_over in [false, true] {
+        let mut cluster = Cluster::after_power_failure(WITH_ELR);
+        cluster.tick_after(10_000);
+        cluster.return_with(3, &[(0, 10)]);
+        let mut call = cluster.new_process(2);
+        call.flushed_broker_epoch = Some(cluster.epoch(2));
+        cluster.host.call(call).unwrap();
+        if fails_over {
+            cluster.fail_over();
+        }
+        for _ in 0..=50 {
+            assert_eq!(cluster.leader(), -1);
+            cluster.report(3, Some(log(&[(0, 10)])));
+        }
+        assert_eq!(cluster.leader(), 3);
+    }
+}
+
+#[test]
 fn last_leader_stops_waiting_for_a_broker_that_fails() {
     let mut cluster = Cluster::after_power_failure(WITH_ELR);
     cluster.restart(2, false);

@@ -14,7 +14,7 @@ pub(super) const CLUSTER: &str =
     "process.roles=broker\nnode.id=1\ncontroller.quorum.bootstrap.servers=localhost:9093\n";
 
 /// Ends the default of a setting that turns short sessions off with any value.
-pub(super) const SHORT_SESSION: &str = ", or less in a [short session](controllers.md#sessions)";
+const SHORT_SESSION: &str = ", or less in a [short session](controllers.md#sessions)";
 
 /// Configurations in which a setting can have different consequences: the words for the reader, and the parts of the file.
 pub(super) const SETUPS: [(&str, [&str; 2]); 6] = [

@@ -102,8 +102,7 @@ fn setting_the_documented_default_changes_nothing() {
                 match load(&base, &[format!("{name}={value}")]) {
                     Ok(mut loaded) => {
                         let cluster = loaded.config.cluster.as_mut();
-                        if let Some(cluster) =
-                            cluster.filter(|_| cell.ends_with(super::probe::SHORT_SESSION))
+                        if let Some(cluster) = cluster.filter(|_| cell.contains("[short session]"))
                         {
                             assert!(!cluster.accepts_short_session, "{name}");
                             cluster.accepts_short_session = true;

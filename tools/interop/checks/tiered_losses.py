@@ -15,7 +15,7 @@ from .confluent import until
 from .disks import Filler, expect_acknowledged
 from .startup import wait_for_log
 from .tiered_logs import ENABLE, OPTIONS, UNTIERED, settings
-from .tiered_take_over import take_over
+from .tiered_take_over import take_over, wait_for_owner
 from .tiered_upload import OFF, SECONDS, SETTINGS, TIERED, Topic
 
 CATALOG = "__remote_log_metadata"
@@ -167,6 +167,7 @@ def recovered_quorum(context: Context) -> None:
 def missed_end(context: Context) -> None:
     with controllers.three_nodes(context, settings(context) | controllers.SHORT_SESSIONS) as cluster:
         controllers.wait_for_voters(cluster.start())
+        wait_for_owner(context)
         cluster.stop()
         for node in cluster.nodes[1:]:
             shutil.rmtree(node.data / controllers.METADATA)
@@ -193,6 +194,7 @@ def recovered_twice(context: Context) -> None:
         [controller], broker, copy = cluster.controllers.values(), cluster.brokers[1], context.work / "copy"
         until(lambda: list(broker.data.glob(f"{CATALOG}-*")), "there is no catalog", SECONDS)
         switched = Topic(context, None, "switched", UNTIERED)
+        wait_for_owner(context)
         cluster.stop()
         shutil.copytree(controller.data, copy)
 

@@ -16,6 +16,11 @@ from .corruption import tools
 from .tiered_upload import SECONDS, SETTINGS, Topic
 
 
+def wait_for_owner(context: Context) -> None:
+    """A copy of a cluster that has never claimed its bucket needs no take-over."""
+    until((context.work / "bucket" / "millrace" / "owner.json").exists, "the bucket has no owner", SECONDS)
+
+
 def claim_of(node: Broker) -> str:
     """Waits until `health` reports that the node is refused."""
     def find() -> list[str]:

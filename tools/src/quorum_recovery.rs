@@ -179,7 +179,7 @@ fn describe(loaded: &LoadedMetadata, key: VoterKey, out: &mut dyn Write) -> io::
         "  Replicas that were moved later return empty to their old brokers, and the new ones quarantine their records.",
         "  Leaders and in-sync replicas may be stale, so a replica that lacks acknowledged records can be elected.",
         "  ACLs, users, quotas and settings revert, and so does the removal of any of them.",
-        "Former voters that return stop only if this node's configuration still lists them. Otherwise they can form a second quorum.",
+        "Former voters that return stop when they find this node at its old address. If it has moved, keep them in its configuration.",
     ] {
         writeln!(out, "{line}")?;
     }

@@ -12,7 +12,7 @@ use millrace_formats::types::{LeaderEpoch, NodeId, Offset, Uuid};
 use millrace_protocol::messages::{MillraceQuorumRequest, MillraceQuorumResponse};
 
 use crate::batch::Batch;
-use crate::state::{Founding, Generation, StoredPosition};
+use crate::state::{Acknowledged, Founding, Generation, StoredPosition};
 use crate::voters;
 
 message! {
@@ -70,6 +70,10 @@ message! {
         founding: Option<Founding> [.., null ..] = None,
         /// The committed voters, if it is a member.
         voters: Vec<CircleNode> [.., tag 0],
+        /// Whether it has begun its generation at its present address, like the survivor of a recovery.
+        has_adopted: bool [.., tag 1],
+        /// How far it knows the committed log to have reached the disk of each voter.
+        acknowledged: Vec<Acknowledged> [.., tag 2],
     }
 
     /// A node with its directory.

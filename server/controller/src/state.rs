@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use millrace_formats::codec::Str;
 use millrace_formats::message;
-use millrace_formats::types::{LeaderEpoch, Offset, Uuid};
+use millrace_formats::record::control::VoterKey;
+use millrace_formats::types::{LeaderEpoch, NodeId, Offset, Uuid};
 
 use crate::batch::Batch;
 use crate::log::Position;
@@ -40,6 +41,20 @@ message! {
         left_behind: Vec<Str> [.., tag 1],
         /// The end of the log at that time.
         moved_at: Offset [.., tag 2],
+        /// Whether the node has begun its generation from an existing log, and has kept its address since.
+        has_adopted: bool [.., tag 3],
+        /// How far the committed log is known to have reached the disk of each voter.
+        acknowledged: Vec<Acknowledged> [.., tag 4],
+        /// Whether the log has lost records that this node had acknowledged, and the node has not caught up with a leader since.
+        is_rolled_back: bool [.., tag 5],
+    }
+
+    /// The end of committed records that a voter has flushed.
+    pub struct Acknowledged {
+        node_id: NodeId,
+        directory_id: Uuid,
+        epoch: LeaderEpoch,
+        offset: Offset,
     }
 
     /// One history of a cluster's log. Founding, taking the log over and recovering from a survivor each begin one, and only nodes of the
@@ -64,6 +79,17 @@ message! {
         index: i64,
         offset: Offset,
         epoch: LeaderEpoch = -1,
+    }
+}
+
+impl Acknowledged {
+    pub const fn key(&self) -> VoterKey {
+        VoterKey { id: self.node_id, directory_id: self.directory_id }
+    }
+
+    /// Logs are compared in this order.
+    pub const fn end(&self) -> (LeaderEpoch, Offset) {
+        (self.epoch, self.offset)
     }
 }
 

@@ -41,6 +41,18 @@ impl RaftMessage {
         )
     }
 
+    /// The node that the message helps to become the leader, if it belongs to an election.
+    pub fn candidate(&self, sender: PeerId) -> Option<PeerId> {
+        use MessageType as T;
+        match self.message_type()? {
+            T::MsgRequestPreVote | T::MsgRequestVote => Some(sender),
+            T::MsgRequestPreVoteResponse | T::MsgRequestVoteResponse | T::MsgTimeoutNow => {
+                (!self.reject).then_some(self.receiver())
+            }
+            _ => None,
+        }
+    }
+
     pub fn is_snapshot(&self) -> bool {
         self.message_type() == Some(MessageType::MsgSnapshot)
     }

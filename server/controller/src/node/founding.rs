@@ -21,7 +21,7 @@ use crate::state::{Founding, Generation};
 use crate::voters::{self, VOTERS_MAX, Voters};
 
 /// How long a node that could begin alone listens for a running quorum, whose leader calls each voter several times meanwhile.
-const LISTEN_TICKS: u64 = 8;
+pub(super) const LISTEN_TICKS: u64 = 8;
 /// How long the only voter waits for Kafka's leader to confirm its own removal.
 const RESIGNATION_MS: u64 = 2_000;
 /// How far an adopted log jumps ahead. A node of Kafka ignores all changes of the voters before the end of its own log, even in a snapshot
@@ -338,6 +338,7 @@ impl Node {
         self.search.ended_broker = own.map(|broker| (broker.id, broker.epoch));
         let generation = Generation { epoch, id: self.random_id() };
         self.enter(&cluster_id, generation);
+        self.state.has_adopted = true;
         self.replace_log(Log::after_snapshot(snapshot), applied);
         self.start_consensus();
     }

@@ -147,6 +147,9 @@ impl Node {
         if let Some(peer) = self.peers.get_mut(&from).filter(|_| message.is_response()) {
             peer.responded = Some(self.clock.monotonic);
         }
+        if message.candidate(from).is_some_and(|id| !self.may_elect(id)) {
+            return;
+        }
         if let Some(Err(_)) = self.with_consensus(|consensus| consensus.step(from, message)) {
             self.refuse(format!(
                 "the metadata log in {} lacks records that this controller has acknowledged, so it was restored from a backup, copied \

@@ -2,7 +2,7 @@
 //!
 //! A node is either a **member** of a generation, whose log the consensus protocol replicates, or an **outsider**. An outsider looks for
 //! its cluster ([`joining`], [`founding`]), and meanwhile follows Kafka's controllers if there are any ([`kraft`]). [`trust`] decides
-//! whom it calls and believes.
+//! whom it calls and believes, and [`rollback`] whom it helps to elect.
 
 mod active;
 mod founding;
@@ -12,6 +12,7 @@ mod member;
 mod membership;
 mod peers;
 mod retirement;
+mod rollback;
 mod serving;
 mod snapshots;
 mod take_over;
@@ -39,6 +40,7 @@ use self::kraft::KraftFollower;
 pub use self::kraft::KraftRequest;
 pub use self::membership::Refusal;
 use self::peers::Peer;
+use self::rollback::Served;
 use self::snapshots::{Download, Schedule};
 use crate::applied::Applied;
 use crate::batch::Batch;
@@ -89,6 +91,8 @@ pub struct Node {
     other_histories: BTreeSet<Uuid>,
     /// The registered brokers that have sent this process a heartbeat.
     heard_brokers: BTreeSet<NodeId>,
+    /// The most that a reader has lately had of the log.
+    served: Option<Served>,
     /// `None` in an outsider.
     consensus: Option<Consensus>,
     active: Option<Active>,
@@ -146,6 +150,7 @@ impl Node {
             peers: BTreeMap::new(),
             other_histories: BTreeSet::new(),
             heard_brokers: BTreeSet::new(),
+            served: None,
             consensus: None,
             active: None,
             search: founding::Search::default(),
@@ -192,6 +197,8 @@ impl Node {
         self.with_consensus(Consensus::tick);
         self.tick_active();
         self.watch_disk();
+        self.note_acknowledgements();
+        self.check_rollback();
         self.check_own_place();
         self.check_majority();
         self.save_commit();
@@ -338,7 +345,9 @@ impl Node {
             is_active: self.is_active(),
             is_loaded,
             is_current: is_loaded && offset >= self.current_at,
-            is_dependable: !self.is_stalled() && !self.is_vote_missing(),
+            is_dependable: !self.is_stalled()
+                && !self.is_vote_missing()
+                && !self.state.is_rolled_back,
             leader_id,
             epoch,
             high_watermark: offset,

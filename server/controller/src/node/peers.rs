@@ -178,6 +178,8 @@ impl Node {
                 .filter(|_| is_member)
                 .map(|it| it.key.into())
                 .collect(),
+            has_adopted: self.state.has_adopted,
+            acknowledged: self.state.acknowledged.clone(),
         }
     }
 
@@ -282,6 +284,7 @@ impl Node {
             Peer { status: status.clone(), first_heard, heard: now, responded, confirmed },
         );
         self.vouch_for(&status);
+        self.learn_acknowledgements(&status);
         self.meet(&status);
         true
     }

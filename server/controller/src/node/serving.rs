@@ -105,6 +105,7 @@ impl Node {
         if wanted.fetch_offset > 0 && request.cluster_id.is_some() && self.cluster_id().is_some() {
             self.search.reader_seen = Some(self.now());
         }
+        self.note_served((wanted.last_fetched_epoch, wanted.fetch_offset));
         let (leader, committed) =
             (self.named_leader(listener, wanted.fetch_offset), self.applied.position);
         let mut partition = FetchResponsePartition {

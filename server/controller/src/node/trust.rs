@@ -11,6 +11,7 @@ use millrace_engine::metadata::record::Endpoint;
 use millrace_formats::types::NodeId;
 
 use super::Node;
+use super::founding::LISTEN_TICKS;
 use super::peers::{PEERS_MAX, leader_named_by};
 use crate::Address;
 use crate::peer_protocol::PeerStatus;
@@ -46,6 +47,7 @@ impl Node {
             addresses.dedup();
             addresses.truncate(LEFT_BEHIND_MAX);
             self.state.left_behind = addresses;
+            self.state.has_adopted = false;
             self.state.moved_at = self.log.borrow().end().offset;
         }
     }
@@ -108,14 +110,25 @@ impl Node {
         }
     }
 
-    /// A later generation replaces this one only if both nodes count each other among their controllers. A copy that was recovered for
-    /// a rehearsal does not, even if it has got the address of a former controller.
+    /// Whether a voter of this quorum has begun another generation with its own directory, and at its own address. A copy that tries this
+    /// while the quorum runs is called by the leader, and [refused](Self::would_replace).
+    fn is_survivor(&self, address: &Address, other: &PeerStatus) -> bool {
+        let voter = self.applied.voters.iter().find(|voter| voter.key == other.key());
+        other.has_adopted
+            && voter.and_then(|voter| self.address_of_voter(voter)).as_ref() == Some(address)
+            && !self.is_alive(other.key().into())
+    }
+
+    /// A later generation replaces this one only if a voter has begun it in place, or both nodes count each other among their controllers.
+    /// Neither holds for a copy that was recovered for a rehearsal, even if it has got the address of a former controller.
     pub(super) fn on_answer_of_other_history(&mut self, address: &Address, other: &PeerStatus) {
         let (id, epoch) = (other.key().id, other.generation.epoch);
         if !self.is_listed(address) {
             return;
         }
-        if epoch > self.state.generation.epoch && self.other_histories.contains(&other.process()) {
+        let is_successor =
+            self.is_survivor(address, other) || self.other_histories.contains(&other.process());
+        if epoch > self.state.generation.epoch && is_successor {
             return self.refuse(format!(
                 "controller {id} at {address} has a later history of this cluster's metadata, which began at epoch {epoch} when the \
                  quorum was recovered or taken over from Kafka: if that was intended, move {METADATA_DIR} out of {}, keep it, and \
@@ -150,6 +163,14 @@ impl Node {
     pub(super) fn has_asked_everywhere(&self) -> bool {
         let named = self.live_peers().filter_map(|peer| leader_named_by(&peer.status));
         self.settings.addresses().cloned().chain(named).all(|it| self.links.has_tried(&it))
+    }
+
+    /// Whether a member that has just started would know by now that its quorum was replaced, or its disk rolled back.
+    pub(super) fn has_asked_voters(&self) -> bool {
+        let others = self.applied.voters.iter().filter(|voter| voter.key != self.key);
+        self.elections > 0
+            || self.ticks >= LISTEN_TICKS
+            || others.filter_map(|it| self.address_of_voter(it)).all(|it| self.links.has_tried(&it))
     }
 
     /// Only a member of its own generation can tell a member to stop.

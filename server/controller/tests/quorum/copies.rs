@@ -6,6 +6,7 @@ use std::sync::Arc;
 use millrace_controller::{QuorumSettings, Role};
 use millrace_engine::boot::refused_node::REFUSAL_FILE;
 use millrace_engine::io::sim::{FileCopy, TreeCopy};
+use millrace_engine::log::meta_properties::META_PROPERTIES;
 use millrace_engine::metadata::bootstrap::BOOTSTRAP_FILE;
 use millrace_engine::metadata::image::Provenance;
 use millrace_engine::metadata::quorum_state::{QUORUM_STATE, QuorumState};
@@ -55,11 +56,14 @@ fn add_file(tree: &mut TreeCopy, dir: &str, name: &str, bytes: &[u8]) {
 fn restored(cluster: &Cluster, id: NodeId, recovered_on: Option<NodeId>) -> TreeCopy {
     let (mut tree, mut image) = (directory(id, None), Arc::unwrap_or_clone(cluster.image(id)));
     let mut voters = cluster.status(id).voters;
+    let key = voters.iter().find(|voter| voter.key.id == id).expect("it is a voter").key;
+    let meta = Path::new(DIR).join(META_PROPERTIES);
+    tree.insert(meta.clone(), disk(cluster, id).remove(&meta).flatten());
     if let Some(host) = recovered_on {
         image.provenance.offset += Provenance::RECOVERY_MARGIN;
         image.provenance.epoch += 1_000_000;
         Arc::make_mut(&mut image.cluster).controllers.clear();
-        voters = vec![Voter { key: voter(id).key, ..voter(host) }];
+        voters = vec![Voter { key, ..voter(host) }];
         let state = QuorumState { epoch: image.provenance.epoch, ..QuorumState::default() };
         add_file(&mut tree, LOG_DIR, QUORUM_STATE, state.to_json(true).as_bytes());
     }
@@ -69,7 +73,7 @@ fn restored(cluster: &Cluster, id: NodeId, recovered_on: Option<NodeId>) -> Tree
     tree
 }
 
-fn disk(cluster: &Cluster, host: NodeId) -> TreeCopy {
+pub fn disk(cluster: &Cluster, host: NodeId) -> TreeCopy {
     cluster.machines[&host].sim.copy_tree(Path::new(DIR))
 }
 
@@ -195,6 +199,54 @@ fn replaced_voters_stay_refused_while_the_recovered_one_is_down() {
         cluster.start(host);
     }
     cluster.wait_for("three voters", |it| it.status(3).voters.len() == 3);
+}
+
+#[test]
+fn replaced_voters_elect_no_leader_beside_a_survivor_that_does_not_list_them() {
+    let mut cluster = original(&[]);
+    let recovered = restored(&cluster, 3, Some(3));
+    (1..=3).for_each(|host| cluster.kill(host));
+    cluster.install(3, &recovered);
+    cluster.machine(3).settings = among(3, 3, &[3]);
+    cluster.start(3);
+    cluster.wait_for("the recovery", |it| it.status(3).is_active);
+    cluster.run_for(3_000);
+    cluster.cut_power(3);
+    cluster.start(3);
+    cluster.wait_for("the restart", |it| it.status(3).is_active);
+    let leaders = cluster.ledger.borrow().leaders.clone();
+    cluster.start_all();
+    cluster.run_for(3_000);
+    let ledger = cluster.ledger.borrow();
+    assert!([1, 2].iter().all(|host| ledger.failures[host].contains("a later history")));
+    assert_eq!(ledger.leaders, leaders);
+}
+
+#[test]
+fn a_copy_at_the_address_of_a_stopped_voter_does_not_stop_the_others() {
+    for is_survivor in [false, true] {
+        let mut cluster = original(&[]);
+        let voters = cluster.status(1).voters;
+        let recovered = restored(&cluster, 1, Some(11));
+        let copy = restored(&cluster, 3, is_survivor.then_some(3));
+        cluster.kill(3);
+        cluster.wait_for_writes(3);
+        if is_survivor {
+            cluster.install(3, &copy);
+            cluster.machine(3).settings = among(3, 3, &[3]);
+            assert!(cluster.failure_of(3).contains("no recovery is needed"));
+        } else {
+            // The original cannot reach it before it has joined the copy.
+            cluster.network.cuts.borrow_mut().extend([(1, 3), (2, 3), (0, 3)]);
+            start_stranger(&mut cluster, 11, among(1, 11, &[11, 3]), &recovered);
+            start_stranger(&mut cluster, 3, among(3, 3, &[11, 3]), &copy);
+            cluster.wait_for("the copy", |it| it.status(11).voters.len() == 2);
+            cluster.network.cuts.borrow_mut().retain(|(from, _)| *from == 0);
+            cluster.run_for(12_000);
+            cluster.kill(3);
+        }
+        check_unharmed(&mut cluster, &voters);
+    }
 }
 
 #[test]

@@ -9,5 +9,6 @@ mod migration;
 mod network;
 mod random;
 mod repairs;
+mod rollbacks;
 mod scenarios;
 mod take_over;

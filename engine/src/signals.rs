@@ -39,6 +39,8 @@ pub struct BrokerSignals {
     pub(crate) disk_queues: Arc<[Arc<DiskQueues>]>,
     /// The epoch of the broker's registration in a cluster.
     pub broker_epoch: BrokerEpoch,
+    /// The same, once all usable log directories have recorded it.
+    pub recorded_epoch: BrokerEpoch,
     /// Whether the broker serves no client at present.
     pub suspension: Suspension,
     /// The memory that shards have borrowed from each other.
@@ -80,6 +82,7 @@ impl BrokerSignals {
             },
             readiness: Readiness((0..shards).map(|_| ShardReadiness::default()).collect()),
             broker_epoch: BrokerEpoch::default(),
+            recorded_epoch: BrokerEpoch::default(),
             suspension: Suspension::default(),
             lenders: Lenders::default(),
             follower_fetches: FollowerFetches::default(),

@@ -47,11 +47,17 @@ async fn write_when_registered<E: Env>(client: ShardClient<E>, log_dirs: Vec<Pat
         env.sleep_until(env.now().plus_ms(REGISTRATION_CHECK_MS)).await;
     }
     let text = with_checksum(format!("0\n{}\n", client.broker_epoch()));
+    let mut written = 0;
     for dir in log_dirs.iter().take_while(|_| !client.is_stopping()) {
         let path = dir.join(BROKER_EPOCH);
         if let Err(error) = env.write_file_atomically(&path, text.clone().into()).await {
             tracing::warn!(path = %path.display(), %error,
                 "cannot record the broker epoch: if all replicas of a partition crash, this one will not count as complete");
+        } else {
+            written += 1;
         }
+    }
+    if written == log_dirs.len() {
+        client.signals().recorded_epoch.set(client.broker_epoch());
     }
 }

@@ -54,6 +54,8 @@ pub struct JoinContext {
     pub previous_broker_epoch: i64,
     /// The broker epoch of the previous run if its disks have all that it has acknowledged, also after a crash; otherwise -1.
     pub flushed_broker_epoch: i64,
+    /// The earliest broker epoch that any log directory has recorded as its last, or -1. It exposes a snapshot from before the previous run.
+    pub disk_epoch: i64,
 }
 
 /// How the controllers know an observer, apart from its node id.
@@ -248,7 +250,8 @@ impl ClusterMetadata {
                     let features = unsupported.join(", ");
                     return Err(BootError::UnsupportedClusterFeatures { features });
                 }
-                check_history(env, settings, seen, &first.update.image).await?;
+                let known = (&*first.update.image, observer.deleted_topics());
+                check_history(env, settings, seen, known).await?;
                 check_first_metadata(env, settings, &first.update.image).await?;
                 record_unplaced_replicas(env, settings, seen, &first.update.image).await?;
                 return Ok((

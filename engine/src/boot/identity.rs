@@ -8,6 +8,7 @@ use super::{BootError, EngineSettings, METADATA_DIR};
 use crate::io::Env;
 use crate::log::file_names::{DirectoryKind, PartitionDirectoryName};
 use crate::log::meta_properties::MetaProperties;
+use crate::metadata::loader::DeletedTopics;
 use crate::metadata::{MetadataImage, bootstrap};
 use crate::types::Uuid;
 
@@ -72,12 +73,12 @@ pub(super) fn find_cluster_id(
 
 /// Refuses the metadata of a second cluster with the same id, which controllers found if they start without their disks.
 ///
-/// The cluster of a broker with partitions knows its registration or one of its topics, unless a recovery of the quorum has lost both.
+/// The cluster of a broker with partitions knows its registration or one of its topics, if only as deleted, unless a recovery of the quorum has lost both.
 pub(super) async fn check_history<E: Env>(
     env: &E,
     settings: &EngineSettings,
     seen: &[LogDirContents],
-    image: &MetadataImage,
+    (image, deleted): (&MetadataImage, &DeletedTopics),
 ) -> Result<(), BootError> {
     let is_registered = image.cluster.broker(settings.node_id).is_some_and(|broker| {
         broker.log_dirs.is_empty() || seen.iter().any(|it| broker.log_dirs.contains(&it.id))
@@ -92,7 +93,7 @@ pub(super) async fn check_history<E: Env>(
             && entry.name != METADATA_DIR
             && let Ok(Some(id)) = read_topic_id(env, &entry.path).await
         {
-            if image.topics.by_id(id).is_some() {
+            if image.topics.by_id(id).is_some() || deleted.contains_key(&id) {
                 return Ok(());
             }
             unknown = Some(entry.path.clone());

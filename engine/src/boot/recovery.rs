@@ -437,6 +437,7 @@ impl RecoveredBrokerState {
             identity: self.identity.clone(),
             previous_broker_epoch: self.common_epoch(&self.shutdown_epochs),
             flushed_broker_epoch: if is_flushed { self.common_epoch(&all) } else { -1 },
+            disk_epoch: all.iter().copied().filter(|epoch| *epoch >= 0).min().unwrap_or(-1),
         }
     }
 

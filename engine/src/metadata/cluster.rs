@@ -34,6 +34,12 @@ pub struct BrokerImage {
     /// The log directories that get no new partitions (KIP-1066); `None` if the broker has not
     /// reported any.
     pub cordoned_log_dirs: Option<Vec<Uuid>>,
+    /// Whether the controller has updated the broker's unverified replicas with this registration. Those of Kafka and of release 0.4 do not.
+    pub is_compared: bool,
+    /// The latest broker epoch that all of its log directories are known to have recorded, or -1. One with an earlier epoch is a snapshot.
+    pub recorded_epoch: i64,
+    /// Whether the process accepts short sessions.
+    pub accepts_short_session: bool,
 }
 
 impl BrokerImage {
@@ -52,6 +58,9 @@ impl BrokerImage {
             is_migrating_zk_broker: record.is_migrating_zk_broker,
             log_dirs: record.log_dirs,
             cordoned_log_dirs: record.cordoned_log_dirs,
+            is_compared: record.is_compared,
+            recorded_epoch: record.recorded_epoch,
+            accepts_short_session: record.accepts_short_session,
         }
     }
 
@@ -70,6 +79,9 @@ impl BrokerImage {
             in_controlled_shutdown: self.in_controlled_shutdown,
             log_dirs: self.log_dirs.clone(),
             cordoned_log_dirs: self.cordoned_log_dirs.clone(),
+            is_compared: self.is_compared,
+            recorded_epoch: self.recorded_epoch,
+            accepts_short_session: self.accepts_short_session,
         }
     }
 
@@ -125,6 +137,10 @@ impl BrokerImage {
             _ => {}
         }
         self.in_controlled_shutdown |= change.in_controlled_shutdown == 1;
+        self.accepts_short_session |= change.accepts_short_session;
+        if change.has_recorded_epoch {
+            self.recorded_epoch = self.epoch;
+        }
         if !change.log_dirs.is_empty() {
             self.log_dirs = change.log_dirs;
         }

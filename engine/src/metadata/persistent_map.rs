@@ -109,6 +109,39 @@ impl<K: Ord, V> PersistentMap<K, V> {
         }
         iter
     }
+
+    /// The values in the leaves that this map does not share with `other`, in any order. They include all that differ.
+    #[must_use]
+    pub fn unshared_values(&self, other: &Self) -> Vec<&V> {
+        let (mut values, mut pending) = (Vec::new(), vec![&self.root]);
+        while let Some(node) = pending.pop() {
+            match &**node {
+                _ if other.has_node(node) => {}
+                Node::Leaf(entries) => values.extend(entries.iter().map(|(_, value)| value)),
+                Node::Branch(children) => pending.extend(children.iter().map(|(_, child)| child)),
+            }
+        }
+        values
+    }
+
+    /// A shared node is on the path to each of its keys.
+    fn has_node(&self, wanted: &Arc<Node<K, V>>) -> bool {
+        let Some(key) = wanted.first_key() else { return false };
+        let mut path = std::iter::successors(Some(&self.root), |node| match &***node {
+            Node::Leaf(_) => None,
+            Node::Branch(children) => children.get(child_index(children, key)).map(|it| &it.1),
+        });
+        path.any(|node| Arc::ptr_eq(node, wanted))
+    }
+}
+
+impl<K, V> Node<K, V> {
+    fn first_key(&self) -> Option<&K> {
+        match self {
+            Self::Leaf(entries) => entries.first().map(|(key, _)| key),
+            Self::Branch(children) => children.first()?.1.first_key(),
+        }
+    }
 }
 
 impl<K: Ord + Clone, V: Clone> PersistentMap<K, V> {
@@ -399,5 +432,8 @@ mod tests {
         assert!(old.len() > 1_500, "{}", old.len());
         let copied = new.iter().filter(|node| !old.contains(node)).count();
         assert!((2..=4).contains(&copied), "{copied} nodes were copied");
+        let unshared = map.unshared_values(&before);
+        assert!(unshared.contains(&&1) && unshared.len() <= NODE_LEN_MAX, "{unshared:?}");
+        assert_eq!(map.unshared_values(&PersistentMap::default()).len(), map.len());
     }
 }

@@ -139,6 +139,11 @@ impl SnapshotSchedule {
         true
     }
 
+    /// Makes a snapshot due with the next change.
+    pub const fn make_due(&mut self) {
+        self.loaded_bytes = self.settings.record_bytes_max;
+    }
+
     /// Notes that the snapshot has been written, or could not be.
     pub const fn on_finished(&mut self) {
         self.is_running = false;

@@ -41,6 +41,8 @@ pub struct PartitionImage {
     pub last_known_elr: Vec<NodeId>,
     /// The replicas that had all committed records when they crashed. They lead only after a comparison of logs.
     pub unverified_replicas: Vec<NodeId>,
+    /// Whether the partition has no leader, and its last one has returned from a snapshot of its disk.
+    pub is_leader_rolled_back: bool,
     /// The leader, or [`NO_LEADER`].
     pub leader: NodeId,
     /// Whether the leader was elected uncleanly and has not recovered yet.
@@ -66,6 +68,7 @@ impl PartitionImage {
             elr: record.eligible_leader_replicas.unwrap_or_default(),
             last_known_elr: record.last_known_elr.unwrap_or_default(),
             unverified_replicas: record.unverified_replicas,
+            is_leader_rolled_back: record.is_leader_rolled_back,
             leader: record.leader,
             leader_recovering: record.leader_recovery_state != 0,
             leader_epoch: record.leader_epoch,
@@ -125,6 +128,7 @@ impl PartitionImage {
             eligible_leader_replicas: unless_empty(&self.elr),
             last_known_elr: unless_empty(&self.last_known_elr),
             unverified_replicas: self.unverified_replicas.clone(),
+            is_leader_rolled_back: self.is_leader_rolled_back,
         }
     }
 
@@ -151,6 +155,7 @@ impl PartitionImage {
             elr: change.eligible_leader_replicas.unwrap_or_else(|| self.elr.clone()),
             last_known_elr: change.last_known_elr.unwrap_or_else(|| self.last_known_elr.clone()),
             unverified_replicas: change.unverified_replicas,
+            is_leader_rolled_back: change.is_leader_rolled_back,
             leader: if names_leader { change.leader } else { self.leader },
             leader_recovering: match change.leader_recovery_state {
                 -1 => self.leader_recovering,
@@ -250,6 +255,17 @@ impl Topics {
     #[must_use]
     pub fn partition(&self, at: TopicPartition) -> Option<&Arc<PartitionImage>> {
         self.by_id(at.topic_id)?.partition(at.partition)
+    }
+
+    /// The topics that `older` lacks, or has in another state. If this is a changed clone of it, the work depends on the changes only.
+    pub fn changed_since<'a>(
+        &'a self,
+        older: &'a Self,
+    ) -> impl Iterator<Item = &'a Arc<TopicImage>> {
+        let is_changed = |topic: &&Arc<TopicImage>| {
+            older.by_id(topic.id).is_none_or(|old| !Arc::ptr_eq(old, topic))
+        };
+        self.by_id.unshared_values(&older.by_id).into_iter().filter(is_changed)
     }
 
     /// The number of topics.

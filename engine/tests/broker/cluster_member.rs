@@ -46,6 +46,7 @@ struct Controllers {
     /// What the broker has last said about its previous registration.
     previous_epoch: Rc<Cell<i64>>,
     flushed_epoch: Rc<Cell<i64>>,
+    disk_epoch: Rc<Cell<i64>>,
     /// What replaces the start of the log.
     snapshot: Rc<RefCell<Option<(SnapshotId, Bytes)>>>,
     has_leader: bool,
@@ -59,6 +60,7 @@ impl Controllers {
             log: Rc::default(),
             previous_epoch: Rc::default(),
             flushed_epoch: Rc::default(),
+            disk_epoch: Rc::default(),
             snapshot: Rc::default(),
             has_leader: true,
         };
@@ -129,6 +131,7 @@ impl Controllers {
         let join = move |client: SimClient, context: JoinContext| -> BoxedLocal<_> {
             controllers.previous_epoch.set(context.previous_broker_epoch);
             controllers.flushed_epoch.set(context.flushed_broker_epoch);
+            controllers.disk_epoch.set(context.disk_epoch);
             Box::pin(async move {
                 if before_registration(&controllers) {
                     let (broker_epoch, log_dirs) = (controllers.end(), client.online_log_dirs());
@@ -186,7 +189,11 @@ impl Quorum for Connection {
                 }
                 (FetchTarget::Log { offset, .. }, _) => {
                     let log = controllers.log.borrow();
-                    let records = log[usize::try_from(offset).unwrap()..].concat().into();
+                    let records = log
+                        .get(usize::try_from(offset).unwrap()..)
+                        .unwrap_or_default()
+                        .concat()
+                        .into();
                     FetchedMetadata::Records { records, high_watermark: controllers.end() }
                 }
                 (FetchTarget::Snapshot { .. }, snapshot) => {
@@ -373,6 +380,19 @@ fn broker_with_partitions_refuses_a_second_cluster_with_the_same_id() {
 }
 
 #[test]
+fn unregistered_broker_recognizes_its_cluster_by_the_deletion_of_its_topics() {
+    let (sim, controllers) = (Sim::new(1), Controllers::new(WITH_DIRECTORIES, Uuid(400)));
+    controllers.elect(2, &[2]);
+    let broker_epoch = controllers.start(&sim, settings(2), |_| true).unwrap().broker_epoch.get();
+    run_for_a_second(&sim);
+    sim.kill();
+    assert!(has_replica(&sim));
+    controllers.append(record::UnregisterBroker { broker_id: 1, broker_epoch });
+    controllers.append(record::RemoveTopic { topic_id: TOPIC });
+    controllers.start(&sim, settings(2), |_| true).unwrap();
+}
+
+#[test]
 fn refused_broker_does_not_start_again() {
     let (sim, controllers) = (Sim::new(1), Controllers::new(WITH_DIRECTORIES, Uuid(400)));
     let (env, dir) = (sim.env(0), Path::new(LOG_DIR).join("__cluster_metadata-0"));
@@ -504,12 +524,15 @@ fn flushed_epoch_is_reported_only_after_a_run_that_flushed_and_without_a_repair(
         };
         let settings = EngineSettings { fsync, ..settings(2) };
         let signals = controllers.run(&sim, settings, registers, idle).unwrap();
+        let recorded = if fsync { signals.broker_epoch.get() } else { -1 };
+        assert_eq!(signals.recorded_epoch.get(), recorded);
         (controllers.flushed_epoch.get(), signals.broker_epoch.get())
     };
     let (reported, first) = run(true, |_| true);
     assert_eq!(reported, -1);
     assert_eq!(run(false, |_| true).0, first);
     assert_eq!(run(true, |_| true).0, -1, "the previous run has not flushed");
+    assert_eq!(controllers.disk_epoch.get(), first);
     sim.kill();
     write_file(&sim, Path::new(LOG_DIR).join(CLEAN_SHUTDOWN), format_clean_shutdown(-1).into());
     assert_eq!(run(true, |_| false).0, -1, "a repair has voided the epoch");

@@ -6,7 +6,8 @@ use std::rc::Rc;
 
 use millrace_engine::codec::{Str, Wire};
 use millrace_engine::io::Env;
-use millrace_engine::types::{Nanos, NodeId, Uuid};
+use millrace_engine::rpc::ShardClient;
+use millrace_engine::types::{LeaderEpoch, Nanos, NodeId, Uuid};
 
 use super::connection::{HostPort, NodeConnection, NodeError, NodeErrorCause};
 use crate::config::cluster::{ClusterConfig, ControllerTimeouts, NodeSecurity};
@@ -31,6 +32,10 @@ pub struct ControllerChannel<E: Env> {
     /// Index of the next one to ask for the leader of the quorum.
     next: Cell<usize>,
     connection: RefCell<Option<Rc<NodeConnection<E>>>>,
+    /// The epoch in which that controller was found to lead.
+    epoch: Cell<LeaderEpoch>,
+    /// Has the metadata of the broker.
+    client: Option<ShardClient<E>>,
     is_searching: Cell<bool>,
     /// The versions that the last active controller supports.
     pub(super) versions: RefCell<Versions>,
@@ -53,6 +58,8 @@ impl<E: Env> ControllerChannel<E> {
             controllers,
             next: Cell::new(0),
             connection: RefCell::default(),
+            epoch: Cell::new(LeaderEpoch::MAX),
+            client: None,
             is_searching: Cell::new(false),
             versions: RefCell::default(),
             features: RefCell::default(),
@@ -75,6 +82,16 @@ impl<E: Env> ControllerChannel<E> {
     #[must_use]
     pub fn with_cluster_id(self, id: &str) -> Self {
         Self { cluster_id: Some(id.into()), ..self }
+    }
+
+    /// Ignores leaders of an earlier epoch than that of this broker's metadata. Voters that a recovery has replaced can elect one.
+    #[must_use]
+    pub(crate) fn with_metadata_of(self, client: &ShardClient<E>) -> Self {
+        Self { client: Some(client.clone()), ..self }
+    }
+
+    fn is_superseded(&self, epoch: LeaderEpoch) -> bool {
+        self.client.as_ref().is_some_and(|client| epoch < client.image().provenance.epoch)
     }
 
     /// Sends a request to the active controller and waits for its response. Sends it again if the controller changes or does not respond,
@@ -110,8 +127,14 @@ impl<E: Env> ControllerChannel<E> {
     }
 
     /// A channel with the settings of a broker.
-    pub(crate) fn of_broker(env: &E, cluster: &ClusterConfig, node_id: NodeId) -> Self {
-        Self::new(env, cluster.controllers.clone(), node_id.to_string(), cluster.request_timeout_ms)
+    pub(crate) fn of_broker(
+        client: &ShardClient<E>,
+        cluster: &ClusterConfig,
+        node_id: NodeId,
+    ) -> Self {
+        let (env, controllers) = (client.env(), cluster.controllers.clone());
+        Self::new(env, controllers, node_id.to_string(), cluster.request_timeout_ms)
+            .with_metadata_of(client)
             .with_timeouts(cluster.controller_timeouts)
             .with_security(&cluster.controller_security)
     }
@@ -182,6 +205,7 @@ impl<E: Env> ControllerChannel<E> {
     async fn connection(&self, deadline: Nanos) -> Result<Rc<NodeConnection<E>>, NodeError> {
         loop {
             let current = self.connection.borrow().as_ref().map(Rc::clone);
+            let current = current.filter(|_| !self.is_superseded(self.epoch.get()));
             if let Some(connection) = current.filter(|connection| !connection.is_closed()) {
                 return Ok(connection);
             }
@@ -191,7 +215,9 @@ impl<E: Env> ControllerChannel<E> {
             self.env.sleep_until(self.env.now().plus_ms(CONTROLLER_RETRY_MS_MIN)).await;
         }
         let _search = Search::start(&self.is_searching);
-        let connection = Rc::new(self.find().await?);
+        let (connection, epoch) = self.find().await?;
+        let connection = Rc::new(connection);
+        self.epoch.set(epoch);
         self.versions.borrow_mut().clone_from(connection.offered_versions());
         self.features.borrow_mut().clone_from(connection.features());
         *self.connection.borrow_mut() = Some(Rc::clone(&connection));
@@ -202,17 +228,23 @@ impl<E: Env> ControllerChannel<E> {
         self.next.replace((self.next.get() + 1) % self.controllers.len().max(1))
     }
 
-    /// Asks the next configured controller for the active one, and connects to that.
-    async fn find(&self) -> Result<NodeConnection<E>, NodeError> {
+    /// Asks the next configured controller for the active one, and connects to that. Returns its epoch too.
+    async fn find(&self) -> Result<(NodeConnection<E>, LeaderEpoch), NodeError> {
         let index = self.take_next();
         let address = self.controllers.get(index).expect("at least one controller is configured");
         let asked = self.connect(address).await?;
-        match find_leader(&asked, self.cluster_id.clone(), self.attempt.connect_ms).await? {
-            Some(leader) if leader != *address => self.connect(&leader).await,
+        let (leader, epoch) =
+            find_leader(&asked, self.cluster_id.clone(), self.attempt.connect_ms).await?;
+        if self.is_superseded(epoch) {
+            let cause = "its leader is of an earlier epoch than the metadata of this broker";
+            return Err(asked.error(NodeErrorCause::NotController(cause)));
+        }
+        match leader {
+            Some(leader) if leader != *address => Ok((self.connect(&leader).await?, epoch)),
             _ => {
                 // The next search starts with the same controller.
                 self.next.set(index);
-                Ok(asked)
+                Ok((asked, epoch))
             }
         }
     }
@@ -263,7 +295,7 @@ fn is_not_controller(response: &impl Wire) -> bool {
     found
 }
 
-/// Asks a controller for the leader of the quorum. Returns `None` if the controller does not report an address.
+/// Asks a controller for the leader of the quorum and its epoch. The address is `None` if the controller does not report one.
 ///
 /// Followers of the metadata log find the leader in the same way: every response to a Fetch request names it. Other requests that do so need
 /// more permissions than those of a broker.
@@ -271,7 +303,7 @@ async fn find_leader(
     controller: &NodeConnection<impl Env>,
     cluster_id: Option<Str>,
     timeout_ms: u64,
-) -> Result<Option<HostPort>, NodeError> {
+) -> Result<(Option<HostPort>, LeaderEpoch), NodeError> {
     // Epoch 0 is always outdated, so the response contains no records.
     let partition = FetchRequestPartition {
         current_leader_epoch: 0,
@@ -287,7 +319,7 @@ async fn find_leader(
     let request =
         FetchRequest { cluster_id, max_bytes: 1, topics: vec![topic], ..Default::default() };
     if controller.version_of(ApiKey::Fetch).is_none_or(|version| version < 13) {
-        return Ok(None);
+        return Ok((None, LeaderEpoch::MAX));
     }
     let response = controller.call(&request, timeout_ms).await?;
     if response.error_code == ErrorCode::InconsistentClusterId.code() {
@@ -296,14 +328,16 @@ async fn find_leader(
         );
     }
     let mut partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
-    let leader_id = partitions.next().map_or(-1, |partition| partition.current_leader.leader_id);
+    let current = partitions.next().map(|partition| &partition.current_leader);
+    let (leader_id, epoch) = current.map_or((-1, -1), |it| (it.leader_id, it.leader_epoch));
     if leader_id < 0 {
         return Err(controller.error(NodeErrorCause::NotController("the quorum has no leader")));
     }
     let leader = response.node_endpoints.iter().find(|node| node.node_id == leader_id);
-    Ok(leader.and_then(|node| {
+    let address = leader.and_then(|node| {
         Some(HostPort { host: node.host.to_string(), port: u16::try_from(node.port).ok()? })
-    }))
+    });
+    Ok((address, epoch))
 }
 
 #[cfg(test)]

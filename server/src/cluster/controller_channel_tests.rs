@@ -4,9 +4,10 @@ use std::rc::Rc;
 
 use millrace_engine::codec::Message;
 use millrace_engine::io::sim::SimEnv;
+use millrace_engine::metadata::MetadataImage;
 
 use super::*;
-use crate::cluster::test_node::{leader_of, on_shard, start_node};
+use crate::cluster::test_node::{client_of, leader_of, on_shard, start_node};
 use crate::protocol::frame::response_frame;
 use crate::protocol::messages::{FetchResponse, UnregisterBrokerRequest, UnregisterBrokerResponse};
 
@@ -79,6 +80,38 @@ fn requests_never_reach_another_cluster_at_a_configured_address() {
         let channel = ControllerChannel::new(&env, vec![stranger, own], "7".to_owned(), 10_000);
         channel.with_cluster_id("mine").call(&UnregisterBrokerRequest::default()).await.unwrap();
     });
+}
+
+#[test]
+fn requests_leave_the_replaced_voters_once_the_broker_has_recovered_metadata() {
+    let answered = on_shard(|env| async move {
+        let mut addresses = Vec::new();
+        for epoch in [5, 1_000_005] {
+            let node = start_node(&env, move |header, _| {
+                let mut leader = leader_of(None);
+                leader.responses[0].partitions[0].current_leader.leader_epoch = epoch;
+                let answer =
+                    UnregisterBrokerResponse { throttle_time_ms: epoch, ..Default::default() };
+                match header.api {
+                    ApiKey::Fetch => response_frame(header, &leader).ok(),
+                    _ => response_frame(header, &answer).ok(),
+                }
+            });
+            addresses.push(node.await);
+        }
+        let client = client_of(&env);
+        let channel = ControllerChannel::new(&env, addresses, "7".to_owned(), 10_000);
+        let (channel, mut answered) = (channel.with_metadata_of(&client), Vec::new());
+        for epoch in [5, 1_000_005] {
+            let mut image = MetadataImage::default();
+            image.provenance.epoch = epoch;
+            client.set_image(image.into());
+            let response = channel.call(&UnregisterBrokerRequest::default()).await.unwrap();
+            answered.push(response.throttle_time_ms);
+        }
+        answered
+    });
+    assert_eq!(answered, [5, 1_000_005]);
 }
 
 #[test]

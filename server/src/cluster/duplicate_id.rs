@@ -9,8 +9,8 @@ use millrace_engine::metadata::record::Endpoint;
 
 use super::connection::{HostPort, resolve};
 use super::lifecycle::JoinError;
+use super::probe::{Probe, probe};
 use crate::config::BrokerConfig;
-use crate::event::race;
 
 /// How long to wait for a connection to the owner of the id. Milliseconds.
 const PROBE_TIMEOUT_MS: u64 = 3_000;
@@ -51,21 +51,68 @@ pub(crate) fn remember_refusal<E: Env>(
 async fn is_listening<E: Env>(env: &E, endpoints: &[Endpoint]) -> bool {
     for endpoint in endpoints {
         let address = HostPort { host: endpoint.host.to_string(), port: endpoint.port };
-        let connect = async {
-            for address in resolve(env, &address).await.unwrap_or_default() {
-                if env.connect(address).await.is_ok() {
-                    return true;
-                }
+        for address in resolve(env, &address).await.unwrap_or_default() {
+            if probe(env, address, PROBE_TIMEOUT_MS).await == Probe::Accepted {
+                return true;
             }
-            false
-        };
-        let timeout = async {
-            env.sleep_until(env.now().plus_ms(PROBE_TIMEOUT_MS)).await;
-            false
-        };
-        if race(connect, timeout).await {
-            return true;
         }
     }
     false
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_engine::boot::cluster::JoinContext;
+    use millrace_engine::metadata::MetadataImage;
+    use millrace_engine::metadata::image_builder::ImageBuilder;
+    use millrace_engine::metadata::record::RegisterBroker;
+    use millrace_engine::rpc::BrokerIdentity;
+
+    use super::*;
+    use crate::cluster::test_node::{client_of, on_shard, start_node};
+    use crate::config::{HostEnvironment, load};
+
+    const PROPERTIES: &str = "process.roles=broker\nnode.id=4\ncontroller.listener.names=CONTROLLER\nlog.dirs=/data\n\
+                              listeners=PLAINTEXT://127.0.0.1:9092\ncontroller.quorum.bootstrap.servers=127.0.0.1:1\n";
+
+    /// Whether a join that fails with `error` is refused for good.
+    fn stays_refused(error: JoinError, is_listening: bool, is_own_address: bool) -> bool {
+        on_shard(move |env| async move {
+            let host = HostEnvironment { cores: 1, host_name: None };
+            let config = Arc::new(load(PROPERTIES.as_bytes(), &[], &host).unwrap().config);
+            let dir = config.log_dirs[0].join(METADATA_DIR);
+            env.create_dir(&config.log_dirs[0]).await.unwrap();
+            let port = if is_listening { start_node(&env, |_, _| None).await.port } else { 2 };
+            let end_points =
+                vec![Endpoint { host: "127.0.0.1".into(), port, ..Endpoint::default() }];
+            let own = if is_own_address { end_points.clone() } else { Vec::new() };
+            let (client, mut builder) =
+                (client_of(&env), ImageBuilder::new(&MetadataImage::default()));
+            builder
+                .apply(RegisterBroker { broker_id: 4, end_points, ..Default::default() }.into())
+                .unwrap();
+            client.set_image(Arc::new(builder.image().clone()));
+            let context = JoinContext {
+                identity: BrokerIdentity {
+                    cluster_id: "mine".to_owned(),
+                    log_dirs: client.log_dirs().clone(),
+                },
+                previous_broker_epoch: -1,
+                flushed_broker_epoch: -1,
+                disk_epoch: -1,
+            };
+            let join: JoinCluster<_> = Box::new(|_, _| Box::pin(async { Err(error.into()) }));
+            remember_refusal(join, config, own)(client, context).await.unwrap_err();
+            refused_node::find(&env, &dir, 4).await.unwrap().is_some()
+        })
+    }
+
+    #[test]
+    fn a_broker_stays_refused_only_if_the_owner_of_its_id_listens_elsewhere() {
+        let duplicate = || JoinError::NodeIdInUse { node_id: 4 };
+        assert!(stays_refused(duplicate(), true, false));
+        assert!(!stays_refused(duplicate(), false, false));
+        assert!(!stays_refused(duplicate(), true, true));
+        assert!(!stays_refused(JoinError::Stopped, true, false));
+    }
 }

@@ -54,8 +54,6 @@ impl LogDir {
 /// The stalls of a broker's log directories.
 #[derive(Debug, Default)]
 pub struct HangingDisks {
-    /// Whether the active controller never reports the stalls of other brokers.
-    pub is_uncompared: bool,
     observed_at: Nanos,
     /// The time that has counted so far.
     clock_ms: u64,
@@ -116,11 +114,12 @@ impl HangingDisks {
         in_use.filter(is_known).map(|dir| dir.longest.0).max()
     }
 
-    /// Returns the log directories that have begun to hang (`true`), or work again. `others_ms` is what the other brokers report.
-    pub fn judge(&mut self, others_ms: Option<u64>) -> Vec<(usize, bool)> {
+    /// Returns the log directories that have begun to hang (`true`), or work again. `others_ms` is what the other brokers report, and
+    /// `is_uncompared` whether the active controller never passes that on.
+    pub fn judge(&mut self, others_ms: Option<u64>, is_uncompared: bool) -> Vec<(usize, bool)> {
         // If all disks stall, the limit grows faster than the stall. Without news of the others, it is 8 s.
         let limit_ms = match others_ms.unwrap_or(SLOW_MS) {
-            _ if self.is_uncompared => UNCOMPARED_HANGING_MS,
+            _ if is_uncompared => UNCOMPARED_HANGING_MS,
             ..SLOW_MS => HANGING_MS,
             others_ms => others_ms.saturating_mul(4).saturating_add(HANGING_MS),
         };
@@ -169,7 +168,7 @@ mod tests {
     ) -> Option<(u64, (usize, bool))> {
         (100..60_000).step_by(100).find_map(|ms| {
             observe(disks, shards, 100);
-            Some((ms / 1_000, disks.judge(others(ms)).pop()?))
+            Some((ms / 1_000, disks.judge(others(ms), false).pop()?))
         })
     }
 
@@ -193,10 +192,13 @@ mod tests {
 
     #[test]
     fn a_disk_gets_half_a_minute_if_the_controllers_do_not_compare() {
-        let (mut disks, shards) =
-            (HangingDisks { is_uncompared: true, ..Default::default() }, Shards::default());
+        let (mut disks, shards) = (HangingDisks::default(), Shards::default());
         let _write = shards[0].begin(WriteKind::Wal);
-        assert_eq!(next_change(&mut disks, &shards, |_| None), Some((30, (0, true))));
+        let change = (100..60_000).step_by(100).find_map(|ms| {
+            observe(&mut disks, &shards, 100);
+            Some((ms / 1_000, disks.judge(None, true).pop()?))
+        });
+        assert_eq!(change, Some((30, (0, true))));
     }
 
     #[test]
@@ -231,7 +233,7 @@ mod tests {
         let (disks, shards) = (&mut HangingDisks::default(), &Shards::default());
         let write = shards[0].begin(WriteKind::Wal);
         observe(disks, shards, 60_000);
-        assert!(disks.judge(Some(0)).is_empty() && !disks.is_slow());
+        assert!(disks.judge(Some(0), false).is_empty() && !disks.is_slow());
         drop(write);
         observe(disks, shards, 100);
         assert_eq!(disks.reported_stall_ms(), Some(GAP_MS_MAX));

@@ -106,6 +106,8 @@ pub struct MemberSettings {
     pub previous_broker_epoch: i64,
     /// The same if the disks have all records that the broker has acknowledged since, also after a crash.
     pub flushed_broker_epoch: i64,
+    /// The earliest broker epoch that any log directory has recorded as its last, or -1.
+    pub disk_epoch: i64,
     /// How to reach the controllers.
     pub cluster: ClusterConfig,
 }
@@ -125,6 +127,7 @@ pub fn join_hook<E: Env>(
             endpoints,
             previous_broker_epoch: context.previous_broker_epoch,
             flushed_broker_epoch: context.flushed_broker_epoch,
+            disk_epoch: context.disk_epoch,
             cluster: config.cluster.clone().expect("only a broker of a cluster joins it"),
             config,
         };
@@ -171,6 +174,7 @@ impl<E: Env> Member<E> {
         )
         .with_timeouts(settings.cluster.controller_timeouts)
         .with_cluster_id(&settings.cluster_id)
+        .with_metadata_of(&client)
         .with_security(&settings.cluster.controller_security);
         Self {
             incarnation_id: incarnation_id.unwrap_or(Uuid::ZERO),
@@ -354,6 +358,7 @@ impl<E: Env> Member<E> {
             previous_broker_epoch: self.settings.previous_broker_epoch,
             reports_logs: true,
             flushed_broker_epoch: self.settings.flushed_broker_epoch,
+            disk_epoch: self.settings.disk_epoch,
             ..Default::default()
         }
     }

@@ -4,7 +4,6 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use millrace_engine::boot::BrokerSignals;
 use millrace_engine::codec::Message;
 use millrace_engine::io::sim::SimEnv;
 use millrace_engine::metadata::MetadataImage;
@@ -15,7 +14,7 @@ use millrace_engine::metadata::record::{self, RegisterBroker};
 use super::*;
 use crate::cluster::connection::HostPort;
 use crate::cluster::controlled_shutdown::ControlledShutdown;
-use crate::cluster::test_node::{leader_of, on_shard, start_node};
+use crate::cluster::test_node::{client_of, leader_of, on_shard, start_node};
 use crate::config::{HostEnvironment, load};
 use crate::event::race;
 use crate::protocol::ApiKey;
@@ -73,8 +72,7 @@ fn member(
         heartbeat_interval_ms: 50,
         ..loaded.config.cluster.clone().unwrap()
     };
-    let signals = BrokerSignals::new(vec![env.waker()]);
-    let client = ShardClient::new(env.clone(), 0, vec![None], signals);
+    let client = client_of(env);
     let settings = MemberSettings {
         config: Arc::new(loaded.config),
         node_id: 4,
@@ -83,6 +81,7 @@ fn member(
         endpoints: Vec::new(),
         previous_broker_epoch: -1,
         flushed_broker_epoch: -1,
+        disk_epoch: -1,
         cluster,
     };
     let (shutdown, request) = ControlledShutdown::new();

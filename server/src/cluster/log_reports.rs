@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use millrace_engine::io::Env;
+use millrace_engine::metadata::delta::PartitionOfTopic;
 use millrace_engine::metadata::log_summary::{LogReport, LogSummary};
-use millrace_engine::metadata::topics::{NO_LEADER, Topics};
+use millrace_engine::metadata::topics::{NO_LEADER, PartitionImage, Topics};
 use millrace_engine::rpc::ShardClient;
 use millrace_engine::shard::call::SummarizeLogs;
 use millrace_engine::types::{LeaderEpoch, NodeId, TopicPartition};
@@ -85,8 +86,8 @@ impl LogReports {
             }
             let image = client.image();
             if !Arc::ptr_eq(&topics, &image.topics) {
+                update_leaderless(&mut leaderless, (&topics, &image.topics), node_id);
                 topics = Arc::clone(&image.topics);
-                leaderless = leaderless_replicas(&topics, node_id);
                 let mut reports = self.reports.borrow_mut();
                 reports.retain(|id, report| leaderless.get(id) == Some(&report.leader_epoch));
                 self.unsent.borrow_mut().retain(|id| reports.contains_key(id));
@@ -110,20 +111,19 @@ impl LogReports {
     }
 }
 
-/// The broker's replicas of partitions that have others but no leader, with their leader epochs.
-fn leaderless_replicas(topics: &Topics, node_id: NodeId) -> BTreeMap<TopicPartition, LeaderEpoch> {
-    let mut found = BTreeMap::new();
-    for topic in topics.iter_by_id() {
-        for it in topic.partitions.iter().filter(|it| it.leader == NO_LEADER) {
-            if it.replicas.len() > 1 && it.replicas.contains(&node_id) {
-                found.insert(
-                    TopicPartition { topic_id: topic.id, partition: it.index },
-                    it.leader_epoch,
-                );
-            }
-        }
-    }
-    found
+/// Updates the broker's replicas of partitions that have others but no leader, with their leader epochs. It reads only changed topics.
+fn update_leaderless(
+    found: &mut BTreeMap<TopicPartition, LeaderEpoch>,
+    (before, after): (&Topics, &Topics),
+    node_id: NodeId,
+) {
+    let is_reported = |it: &PartitionImage| {
+        it.leader == NO_LEADER && it.replicas.len() > 1 && it.replicas.contains(&node_id)
+    };
+    found.retain(|id, _| after.partition(*id).is_some_and(|it| is_reported(it)));
+    let changed = after.changed_since(before).flat_map(PartitionOfTopic::all);
+    let leaderless = changed.filter(|it| is_reported(it.partition));
+    found.extend(leaderless.map(|it| (it.id(), it.partition.leader_epoch)));
 }
 
 fn to_wire(report: &LogReport) -> BrokerHeartbeatRequestLog {
@@ -164,6 +164,9 @@ pub(crate) fn from_wire(log: BrokerHeartbeatRequestLog) -> LogReport {
 
 #[cfg(test)]
 mod tests {
+    use millrace_engine::metadata::MetadataImage;
+    use millrace_engine::metadata::image_builder::ImageBuilder;
+    use millrace_engine::metadata::record::{self, MetadataRecord};
     use millrace_engine::types::Uuid;
 
     use super::*;
@@ -183,6 +186,40 @@ mod tests {
             logs.on_accepted(logs.next(), epoch);
         }
         sent
+    }
+
+    #[test]
+    fn leaderless_replicas_follow_the_changes_of_the_topics() {
+        let topic = |id, name: &str| record::Topic { name: name.into(), topic_id: Uuid(id) }.into();
+        let partition = |id, leader, leader_epoch| {
+            let (topic_id, partition_id, replicas) = (Uuid(id), 0, vec![1, 2]);
+            record::Partition {
+                topic_id,
+                partition_id,
+                replicas,
+                leader,
+                leader_epoch,
+                ..Default::default()
+            }
+            .into()
+        };
+        let steps: [(MetadataRecord, &[(u128, LeaderEpoch)]); 7] = [
+            (topic(7, "a"), &[]),
+            (partition(7, -1, 1), &[(7, 1)]),
+            (topic(8, "b"), &[(7, 1)]),
+            (partition(8, -1, 1), &[(7, 1), (8, 1)]),
+            (partition(7, -1, 3), &[(7, 3), (8, 1)]),
+            (partition(7, 2, 4), &[(8, 1)]),
+            (record::RemoveTopic { topic_id: Uuid(8) }.into(), &[]),
+        ];
+        let (mut builder, mut found) =
+            (ImageBuilder::new(&MetadataImage::default()), BTreeMap::new());
+        for (record, expected) in steps {
+            let before = Arc::clone(&builder.image().topics);
+            builder.apply(record).unwrap();
+            update_leaderless(&mut found, (&before, &builder.image().topics), 1);
+            assert_eq!(Vec::from_iter(found.iter().map(|(id, it)| (id.topic_id.0, *it))), expected);
+        }
     }
 
     #[test]

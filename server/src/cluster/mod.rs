@@ -2,7 +2,7 @@
 //!
 //! `connection` sends typed requests to one node. `controller_channel` finds the active controller of the quorum.
 //! `forwarding` passes on what the controllers decide. `lifecycle` registers the broker and keeps its session alive.
-//! `duplicate_id` keeps a broker out whose id is in use.
+//! `duplicate_id` keeps a broker out whose id is in use. `probe` tests whether another process listens.
 //! `replica_fetcher` copies the partitions that other brokers lead, and `replica_reader` records that are corrupt here.
 //! `full_disk` hands partitions over while the disk is full, and `hanging_disk` while it hangs.
 //! `in_sync_replicas` proposes changes of in-sync replicas.
@@ -29,6 +29,7 @@ mod login;
 pub mod metadata_fetcher;
 pub mod offsets_topic;
 mod polling;
+pub(crate) mod probe;
 pub mod replica_fetcher;
 #[cfg(test)]
 mod replica_fetcher_tests;

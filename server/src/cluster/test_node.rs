@@ -4,11 +4,13 @@ use std::future::Future;
 use std::rc::Rc;
 
 use bytes::{Bytes, BytesMut};
+use millrace_engine::boot::BrokerSignals;
 use millrace_engine::codec::{Frame, Reader};
 use millrace_engine::io::Env;
 use millrace_engine::io::network::{ListenSocket, Network, StreamSocket};
 use millrace_engine::io::sim::{Sim, SimEnv, SimStream};
 use millrace_engine::metadata::features::{METADATA_VERSION, METADATA_VERSION_MAX};
+use millrace_engine::rpc::ShardClient;
 
 use super::connection::HostPort;
 use crate::protocol::frame::{response_frame, split_frame};
@@ -30,6 +32,11 @@ where
 {
     let sim = Sim::new(1);
     sim.run(main(sim.env(0))).unwrap()
+}
+
+/// The client of a broker without running shards.
+pub fn client_of(env: &SimEnv) -> ShardClient<SimEnv> {
+    ShardClient::new(env.clone(), 0, vec![None], BrokerSignals::new(vec![env.waker()]))
 }
 
 /// Starts a node on a free port. ApiVersions offers all versions that the broker knows. `answer` gets every other request, and

@@ -6,7 +6,6 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
@@ -17,6 +16,7 @@ use millrace_engine::metadata::cluster::BrokerImage;
 use millrace_engine::types::NodeId;
 
 use crate::cluster::connection::{HostPort, resolve};
+use crate::cluster::probe::{Probe, probe};
 use crate::event::race;
 
 /// How long a probe waits for its connection. Milliseconds.
@@ -31,17 +31,6 @@ const HEARTBEAT_WAIT_MS: u64 = 2_500;
 const LEARNING_DELAYS_MS: [u64; 10] = [0, 20, 40, 80, 160, 320, 640, 1_280, 5_000, 30_000];
 /// The delays before the checks of a broker without heartbeats. A killed process does not close all sockets at once. Milliseconds.
 const CHECK_DELAYS_MS: [u64; 8] = [0, 20, 40, 80, 160, 320, 640, 1_280];
-
-/// The result of a probe, in the order of how strongly it indicates that the process has ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Probe {
-    Accepted,
-    /// An error of this node, such as a lack of file descriptors, says nothing about the broker.
-    Failed,
-    /// There was no answer, or no route.
-    Silent,
-    Refused,
-}
 
 /// One registration of a broker.
 #[derive(Debug, Default)]
@@ -208,7 +197,7 @@ impl<E: Env> EarlyFencing<E> {
     async fn learn_endpoint(&self, id: NodeId, epoch: i64, endpoint: &HostPort) -> bool {
         let addresses = resolve(&self.env, endpoint).await.unwrap_or_default();
         for address in addresses.into_iter().take(PROBED_MAX) {
-            if self.probe(address).await == Probe::Accepted {
+            if probe(&self.env, address, PROBE_TIMEOUT_MS).await == Probe::Accepted {
                 self.with_broker(id, epoch, |watched| {
                     watched.addresses.retain(|known| *known != address);
                     watched.addresses.insert(0, address);
@@ -258,29 +247,10 @@ impl<E: Env> EarlyFencing<E> {
 
     /// The weakest evidence that any of the addresses gives.
     async fn probe_all(&self, addresses: &[SocketAddr]) -> Probe {
-        let probes = join_all(addresses.iter().map(|address| self.probe(*address))).await;
+        let probes =
+            join_all(addresses.iter().map(|address| probe(&self.env, *address, PROBE_TIMEOUT_MS)))
+                .await;
         probes.into_iter().min().unwrap_or(Probe::Silent)
-    }
-
-    /// Connects and disconnects, like the health check of a load balancer.
-    async fn probe(&self, address: SocketAddr) -> Probe {
-        let connect = async {
-            match self.env.connect(address).await.map_err(|error| error.kind()) {
-                Err(ErrorKind::ConnectionRefused) => Probe::Refused,
-                Err(
-                    ErrorKind::HostUnreachable
-                    | ErrorKind::NetworkUnreachable
-                    | ErrorKind::TimedOut,
-                ) => Probe::Silent,
-                Err(_) => Probe::Failed,
-                Ok(_) => Probe::Accepted,
-            }
-        };
-        let timeout = async {
-            self.pause(PROBE_TIMEOUT_MS).await;
-            Probe::Silent
-        };
-        race(connect, timeout).await
     }
 }
 

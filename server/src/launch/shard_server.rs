@@ -198,7 +198,7 @@ pub(super) async fn listen<E: Env>(
 /// The connection for requests that the controllers of a cluster process. `None` in a single node.
 fn controllers_of<E: Env>(broker: &Broker<E>) -> Option<Controllers<E>> {
     let cluster = broker.config.cluster.as_ref()?;
-    let channel = ControllerChannel::of_broker(broker.client.env(), cluster, broker.node_id());
+    let channel = ControllerChannel::of_broker(&broker.client, cluster, broker.node_id());
     Some(Controllers::new(channel.with_cluster_id(&broker.cluster_id), broker.node_id()))
 }
 
@@ -228,7 +228,8 @@ fn spawn_cluster_tasks<E: Env>(broker: &Broker<E>) {
         let (env, reader) = (client.env(), client.clone());
         // Forwarded requests may take long, so they have a connection of their own.
         let channel = || {
-            ControllerChannel::of_broker(env, cluster, node_id).with_cluster_id(&broker.cluster_id)
+            ControllerChannel::of_broker(client, cluster, node_id)
+                .with_cluster_id(&broker.cluster_id)
         };
         env.spawn(in_sync_replicas::run(client.clone(), channel(), node_id));
         env.spawn(offsets_topic::keep_recorded(env.clone(), move || reader.image(), channel()));

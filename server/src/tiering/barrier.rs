@@ -27,7 +27,7 @@ pub(super) async fn wait<E: Env>(broker: &Rc<Broker<E>>) -> Result<(), String> {
         return reply.map(drop).map_err(|error| error.to_string());
     };
     let env = broker.client.env();
-    let controllers = ControllerChannel::of_broker(env, cluster, broker.node_id())
+    let controllers = ControllerChannel::of_broker(&broker.client, cluster, broker.node_id())
         .with_cluster_id(&broker.cluster_id);
     let first = describe(&controllers).await?;
     let mut latest = first.clone();

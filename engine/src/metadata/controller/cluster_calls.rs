@@ -30,6 +30,8 @@ pub struct JoinBroker {
     /// The broker epoch of the previous process if its disks have all that it has acknowledged, otherwise -1. `None` from a broker that
     /// does not report its logs.
     pub flushed_broker_epoch: Option<i64>,
+    /// The earliest broker epoch that any of its log directories has recorded as its last.
+    pub disk_epoch: Option<i64>,
     /// Whether the broker keeps its metadata in ZooKeeper, which is refused.
     pub is_migrating_zk_broker: bool,
 }
@@ -57,6 +59,8 @@ pub struct BrokerHeartbeat {
     pub accepts_short_session: bool,
     /// The longest time for which its recent writes have waited for a disk; `None` if there were none.
     pub disk_stall_ms: Option<u64>,
+    /// Whether all of its log directories have recorded the broker epoch.
+    pub has_recorded_epoch: bool,
 }
 
 /// The reply to a [`BrokerHeartbeat`].

@@ -23,6 +23,12 @@ message! {
         /// The log directories that get no new partitions, or null if the broker has not reported
         /// any.
         cordoned_log_dirs: Option<Vec<Uuid>> [4.., null 4.., tag 1],
+        /// An addition to Kafka's record: whether the controller has updated the broker's unverified replicas with this registration.
+        is_compared: bool [.., tag 10000],
+        /// An addition: the latest broker epoch that all of these log directories are known to have recorded, or -1.
+        recorded_epoch: i64 [.., tag 10001] = -1,
+        /// An addition: whether the process accepts short sessions.
+        accepts_short_session: bool [.., tag 10002],
     }
 
     /// A listener of a broker or controller.
@@ -72,6 +78,10 @@ message! {
         log_dirs: Vec<Uuid> [2.., tag 2],
         /// The new cordoned log directories; null is no change.
         cordoned_log_dirs: Option<Vec<Uuid>> [3.., null 3.., tag 3],
+        /// An addition to Kafka's record: the log directories have recorded this broker epoch. False is no change.
+        has_recorded_epoch: bool [.., tag 10001],
+        /// An addition: the process accepts short sessions. False is no change.
+        accepts_short_session: bool [.., tag 10002],
     }
 
     /// Registers a controller and replaces its previous registration.

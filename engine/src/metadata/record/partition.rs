@@ -38,6 +38,8 @@ message! {
         last_known_elr: Option<Vec<NodeId>> [2.., null 2.., tag 2],
         /// An addition to Kafka's record: the replicas that had all committed records when they crashed.
         unverified_replicas: Vec<NodeId> [.., tag 10000],
+        /// An addition: whether the last leader has returned from a snapshot of its disk.
+        is_leader_rolled_back: bool [.., tag 10001],
     }
 
     /// Changes a partition. Fields that are null do not change.
@@ -57,6 +59,8 @@ message! {
         directories: Option<Vec<Uuid>> [1.., null 1.., tag 8],
         /// An addition to Kafka's record. Every change repeats it, so that a controller which does not know it clears it.
         unverified_replicas: Vec<NodeId> [.., tag 10000],
+        /// Another addition that every change repeats.
+        is_leader_rolled_back: bool [.., tag 10001],
     }
 
     /// Clears the eligible leader replicas of a topic's partitions.

@@ -9,6 +9,7 @@ use crate::metadata::MetadataImage;
 use crate::metadata::controller::ControllerCall;
 use crate::metadata::controller::call::AssignLogDir;
 use crate::metadata::dir_assignments::DirAssignments;
+use crate::metadata::image::Provenance;
 use crate::metadata::snapshot_schedule::SnapshotSchedule;
 use crate::partition::append::Clock;
 use crate::record::control::ControlRecord;
@@ -132,6 +133,11 @@ impl Shard {
         follower.quorum = committed.quorum;
         follower.received_bytes += committed.bytes;
         follower.waiting.push_back((follower.image.provenance.offset, reply_to));
+        // After a crash, an older snapshot would let the broker follow the voters that a recovery has replaced.
+        let margin = Provenance::RECOVERY_MARGIN;
+        if follower.image.provenance.offset / margin > follower.saved / margin {
+            follower.schedule.make_due();
+        }
         if follower.schedule.on_change(now.monotonic, follower.received_bytes) {
             effects.extend(follower.write_snapshot(now));
         }

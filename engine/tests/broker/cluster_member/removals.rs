@@ -1,6 +1,7 @@
 //! A replica that leaves the metadata is deleted only if the broker has replayed the record that says so.
 
 use millrace_engine::io::sim::{Fault, FaultRule, OpKind};
+use millrace_engine::metadata::image::Provenance;
 use millrace_engine::metadata::loader::{LoadedMetadata, MetadataLoader};
 use millrace_engine::metadata::snapshot;
 
@@ -170,4 +171,17 @@ fn start_deletes_only_the_topics_whose_deletion_it_replays() {
         let strays = list(&sim, LOG_DIR).iter().filter(|name| name.ends_with("-stray")).count();
         assert_eq!((strays, quarantined_records(&sim)), (quarantined.min(1), quarantined));
     }
+}
+
+#[test]
+fn recovered_metadata_are_saved_at_once() {
+    let (sim, controllers) = broker_with_records(1);
+    let mut image = (*load(&controllers).image).clone();
+    image.provenance.offset += Provenance::RECOVERY_MARGIN;
+    let id = SnapshotId::from_image(&image);
+    controllers.snapshot.replace(Some((id, snapshot::write(&image, &[], 1_000).unwrap())));
+    run_for_a_second(&sim);
+    sim.power_cut();
+    let path = Path::new(LOG_DIR).join("__cluster_metadata-0").join(id.file_name());
+    assert!(sim.copy_tree(Path::new(LOG_DIR)).contains_key(&path));
 }

@@ -88,6 +88,7 @@ impl Client {
                 accepts_short_session: false,
                 disk_stall_ms: None,
                 logs: None,
+                has_recorded_epoch: false,
             };
             if self.call(heartbeat).await.is_ok_and(|reply| !reply.is_fenced) {
                 return;
@@ -199,6 +200,7 @@ pub fn join_request(broker_id: NodeId) -> JoinBroker {
         registration,
         previous_broker_epoch: -1,
         flushed_broker_epoch: None,
+        disk_epoch: None,
         is_migrating_zk_broker: false,
     }
 }

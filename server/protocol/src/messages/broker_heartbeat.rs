@@ -26,6 +26,8 @@ message! {
         reports_logs: bool [.., tag 10100],
         /// The reports that the active controller does not have yet.
         logs: Vec<BrokerHeartbeatRequestLog> [.., tag 10101],
+        /// Whether all log directories have recorded the broker epoch.
+        has_recorded_epoch: bool [.., tag 10102],
     }
 
     /// An element of [`BrokerHeartbeatRequest::logs`].

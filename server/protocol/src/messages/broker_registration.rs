@@ -29,6 +29,8 @@ message! {
         reports_logs: bool [.., tag 10100],
         /// The broker epoch of the previous process if its disks have all that it has acknowledged, otherwise -1.
         flushed_broker_epoch: i64 [.., tag 10101] = -1,
+        /// The earliest broker epoch that any log directory has recorded as its last, or -1.
+        disk_epoch: i64 [.., tag 10102] = -1,
     }
 
     /// An element of [`BrokerRegistrationRequest::listeners`].

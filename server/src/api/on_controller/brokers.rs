@@ -77,6 +77,7 @@ async fn join<E: Env>(
     let call = JoinBroker {
         previous_broker_epoch: request.previous_broker_epoch,
         flushed_broker_epoch: request.reports_logs.then_some(request.flushed_broker_epoch),
+        disk_epoch: (request.disk_epoch >= 0).then_some(request.disk_epoch),
         is_migrating_zk_broker: request.is_migrating_zk_broker,
         registration: registration(request),
     };
@@ -125,6 +126,7 @@ pub(super) async fn heartbeat<E: Env>(
         logs: request.reports_logs.then(|| request.logs.into_iter().map(from_wire).collect()),
         accepts_short_session: request.accepts_short_session,
         disk_stall_ms: request.disk_stall_ms.try_into().ok(),
+        has_recorded_epoch: request.has_recorded_epoch,
     };
     match call_for_broker(broker, context, call).await {
         Ok(reply) => {

@@ -35,6 +35,7 @@ pub(super) struct Status {
     /// The offset of the metadata while a broker shuts down, which waits until the others have reported it.
     awaited_offset: Option<Offset>,
     logs_version: u64,
+    has_recorded_epoch: bool,
 }
 
 impl<E: Env> Member<E> {
@@ -53,6 +54,7 @@ impl<E: Env> Member<E> {
             wants_shutdown: self.shutdown.is_requested(),
             offline_log_dirs: self.log_dirs(true),
             logs_version: self.logs.version(),
+            has_recorded_epoch: self.client.signals().recorded_epoch.get() >= 0,
         }
     }
 
@@ -120,6 +122,7 @@ impl<E: Env> Member<E> {
             cordoned_log_dirs: cordoned,
             reports_logs: true,
             logs: self.logs.next(),
+            has_recorded_epoch: status.has_recorded_epoch,
         }
     }
 
@@ -188,8 +191,8 @@ impl<E: Env> Member<E> {
         }
         let short_session_ms = u64::try_from(response.short_session_ms).ok().filter(|ms| *ms > 0);
         self.short_session_ms.set(short_session_ms);
-        self.hanging_disks.borrow_mut().is_uncompared = response.controller_epoch < 0;
-        self.withdraw_hanging_disks(u64::try_from(response.others_stall_ms).ok());
+        let others_ms = u64::try_from(response.others_stall_ms).ok();
+        self.withdraw_hanging_disks(others_ms, response.controller_epoch < 0);
         let is_urgent = !response.is_caught_up && response.is_fenced || sent.wants_shutdown;
         Some(if is_urgent {
             interval_ms.min(STARTING_HEARTBEAT_INTERVAL_MS)

@@ -21,9 +21,10 @@ impl<E: Env> Member<E> {
     }
 
     /// Lets other brokers take over from disks that hang, until these work again. `others_ms` is how long the writes of other brokers stall.
-    pub(super) fn withdraw_hanging_disks(&self, others_ms: Option<u64>) {
+    pub(super) fn withdraw_hanging_disks(&self, others_ms: Option<u64>, is_uncompared: bool) {
         self.observe_disks();
-        for (index, is_withdrawn) in self.hanging_disks.borrow_mut().judge(others_ms) {
+        for (index, is_withdrawn) in self.hanging_disks.borrow_mut().judge(others_ms, is_uncompared)
+        {
             let Some(id) = self.client.log_dirs().id(index) else { continue };
             let log_dir = self.settings.config.log_dirs.get(index).map(|dir| dir.display());
             let log_dir = log_dir.map(tracing::field::display);

@@ -1,10 +1,13 @@
 //! The first records of a controller that has become active.
 
+use std::sync::Arc;
+
 use crate::metadata::controller::Controller;
 use crate::metadata::controller::write_batch::WriteBatch;
 use crate::metadata::features::METADATA_VERSION;
 use crate::metadata::image_builder::ImageBuilder;
 use crate::metadata::record::MetadataRecord;
+use crate::metadata::topics::PartitionImage;
 
 impl Controller {
     pub(in crate::metadata::controller) fn activate(
@@ -19,8 +22,19 @@ impl Controller {
             let records = self.unify_min_isr(batch.image());
             batch.push_unbounded(records);
         }
+        self.drop_stale_unverified(batch);
         // The previous controller may have failed between unfencing a broker and electing it.
         self.elect_missing_leaders(batch);
+    }
+
+    /// A controller of Kafka or of release 0.4 may have registered a broker that has lost records, without changing its partitions.
+    fn drop_stale_unverified(&self, batch: &mut WriteBatch) {
+        let cluster = Arc::clone(&batch.image().cluster);
+        let has_unverified = |it: &PartitionImage| !it.unverified_replicas.is_empty();
+        self.change_partitions(batch, usize::MAX, has_unverified, |mut target| {
+            target.unverified.retain(|id| cluster.broker(*id).is_some_and(|it| it.is_compared));
+            target.into_record()
+        });
     }
 }
 

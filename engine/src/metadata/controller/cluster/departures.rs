@@ -36,6 +36,11 @@ impl Departures {
         for deleted in update.delta.partitions_deleted() {
             self.by_partition.remove(&deleted.id());
         }
+        // A broker that registers again counts as one that has lost records.
+        if let Some(cluster) = &update.delta.cluster {
+            self.by_leader.retain(|id, _| cluster.brokers.contains_key(id));
+            self.losses.retain(|id, _| cluster.brokers.contains_key(id));
+        }
     }
 
     pub(super) fn on_heartbeat(&mut self, image: &MetadataImage, broker: NodeId) {
@@ -44,6 +49,11 @@ impl Departures {
                 self.by_partition.remove(&id);
             }
         }
+    }
+
+    #[cfg(test)]
+    pub fn knows(&self, broker: NodeId) -> bool {
+        self.by_leader.contains_key(&broker) || self.losses.contains_key(&broker)
     }
 
     /// A broker registers at this offset without a claim to have all of its records.

@@ -1,11 +1,13 @@
 //! Moves a broker between its states: fenced, unfenced, and in controlled shutdown (KIP-631).
 
+use super::leadership::change_of;
 use super::{current_broker, log_dirs};
 use crate::metadata::MetadataImage;
 use crate::metadata::cluster::BrokerImage;
 use crate::metadata::controller::cluster_calls::{BrokerHeartbeat, EndSession, HeartbeatReply};
 use crate::metadata::controller::write_batch::WriteBatch;
 use crate::metadata::controller::{Controller, ControllerError};
+use crate::metadata::record::BrokerRegistrationChange;
 use crate::types::Offset;
 
 /// The number of partitions that one call takes from brokers that are gone. The next tick continues, so that the host can commit the
@@ -35,6 +37,11 @@ impl Controller {
         if let Some(cordoned) = &call.cordoned_log_dirs {
             log_dirs::cordon(batch, &broker, cordoned);
         }
+        if call.has_recorded_epoch && broker.recorded_epoch != broker.epoch {
+            let change =
+                BrokerRegistrationChange { has_recorded_epoch: true, ..change_of(&broker) };
+            batch.push_unbounded(vec![change.into()]);
+        }
         self.cluster.logs.on_heartbeat(batch.image(), &broker, call.logs.take(), self.cluster.now);
         self.cluster.departures.on_heartbeat(batch.image(), broker.id);
         let session = self.cluster.sessions.get(broker.id);
@@ -49,7 +56,9 @@ impl Controller {
         };
         match state {
             State::Fenced => self.fence(batch, &broker, "it is not ready to serve partitions"),
-            State::Unfenced if broker.fenced => self.unfence(batch, &broker),
+            State::Unfenced if broker.fenced => {
+                self.unfence(batch, &broker, call.accepts_short_session)
+            }
             State::Unfenced if was_ending => {
                 // The broker is back before it was fenced, but may have left partitions that no other replica can lead.
                 self.elect_missing_leaders(batch);

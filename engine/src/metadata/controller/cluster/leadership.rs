@@ -62,7 +62,9 @@ impl Controller {
     /// Like [`Self::leave_all_partitions`], for a broker that may have lost records and is no eligible leader replica either.
     pub(super) fn forget_replicas(&self, batch: &mut WriteBatch, crash: Crash) -> usize {
         let id = crash.broker;
-        let is_affected = |it: &PartitionImage| it.is_electable(id);
+        let is_affected = |it: &PartitionImage| {
+            it.is_electable(id) || (crash.is_rolled_back && it.last_known_elr == [id])
+        };
         self.change_partitions(batch, usize::MAX, is_affected, |mut target| {
             target.crash = Some(crash);
             target.without(id).with_configured_election().into_record()
@@ -102,8 +104,17 @@ impl Controller {
         partitions
     }
 
-    pub(super) fn unfence(&self, batch: &mut WriteBatch, broker: &BrokerImage) {
-        let change = record::BrokerRegistrationChange { fenced: -1, ..change_of(broker) };
+    pub(super) fn unfence(
+        &self,
+        batch: &mut WriteBatch,
+        broker: &BrokerImage,
+        accepts_short_session: bool,
+    ) {
+        let change = record::BrokerRegistrationChange {
+            fenced: -1,
+            accepts_short_session,
+            ..change_of(broker)
+        };
         batch.push_unbounded(vec![change.into()]);
         let elections = self.elect_missing_leaders(batch);
         tracing::info!(broker = broker.id, elections, "unfencing a broker");

@@ -15,6 +15,8 @@ pub(super) struct Candidate<'a> {
     pub can_lead: bool,
     /// Whether it had all committed records when it crashed.
     pub is_unverified: bool,
+    /// Whether it is the last leader, and its disk is known to be a snapshot.
+    pub is_rolled_back: bool,
     /// Whether it was in sync when the leader was last heard, and has lost nothing since.
     pub has_just_left: bool,
     /// Whether a reassignment adds it, so that it may never have had any.
@@ -90,6 +92,12 @@ fn after_last_leader(replicas: &[Candidate<'_>], last: &Candidate<'_>) -> Choice
         return Choice::Pending;
     }
     let mut unverified = replicas.iter().filter(|it| it.is_unverified).peekable();
+    // Without an unverified replica, any other one may have the most of what a snapshot lacks.
+    let is_missing =
+        |it: &Candidate<'_>| it.id != last.id && !it.is_new && it.known_log().is_none();
+    if last.is_rolled_back && unverified.peek().is_none() && replicas.iter().any(is_missing) {
+        return Choice::NoLeader;
+    }
     let is_unreported = matches!(last.log, ReplicaLog::Unreported);
     // A leader that may have lost records waits for a replica that has flushed them.
     let first = if last.is_unverified || is_unreported || unverified.peek().is_none() {

@@ -33,6 +33,8 @@ pub struct Crash {
     pub has_flushed: bool,
     /// Whether it reports its logs, so that they can be compared with others.
     pub reports_logs: bool,
+    /// Whether one of its disks is older than a run that the controllers know.
+    pub is_rolled_back: bool,
 }
 
 /// The wanted state of a partition. It begins as the current one.
@@ -43,7 +45,8 @@ pub struct Target<'a> {
     cluster: &'a ClusterState,
     pub current: &'a PartitionImage,
     elr: Vec<NodeId>,
-    unverified: Vec<NodeId>,
+    pub(super) unverified: Vec<NodeId>,
+    is_leader_rolled_back: bool,
     pub election: Election,
     pub isr: Vec<NodeId>,
     pub replicas: Vec<NodeId>,
@@ -72,6 +75,7 @@ impl Controller {
             current,
             elr: current.elr.clone(),
             unverified: current.unverified_replicas.clone(),
+            is_leader_rolled_back: current.is_leader_rolled_back,
             election: Election::Clean,
             isr: current.isr.clone(),
             replicas: current.replicas.clone(),
@@ -143,9 +147,15 @@ impl Target<'_> {
         change.replicas = if_changed(self.replicas, &current.replicas);
         change.removing_replicas = if_changed(self.removing, &current.removing_replicas);
         change.adding_replicas = if_changed(self.adding, &current.adding_replicas);
-        let has_changed = change != unchanged || self.unverified != current.unverified_replicas;
-        has_changed
-            .then_some(record::PartitionChange { unverified_replicas: self.unverified, ..change })
+        let is_leader_rolled_back = self.is_leader_rolled_back && leader == NO_LEADER;
+        let has_changed = change != unchanged
+            || self.unverified != current.unverified_replicas
+            || is_leader_rolled_back != current.is_leader_rolled_back;
+        has_changed.then_some(record::PartitionChange {
+            unverified_replicas: self.unverified,
+            is_leader_rolled_back,
+            ..change
+        })
     }
 
     /// Whether the election has to wait until running brokers have reported their logs.
@@ -190,7 +200,12 @@ impl Target<'_> {
 
     /// Without eligible leader replicas, the last member of the ISR stays the choice, so it is compared even if it has not flushed.
     fn note_crash(&mut self, has_elr: bool) {
-        let Some(Crash { broker, has_flushed, reports_logs }) = self.crash else { return };
+        let Some(Crash { broker, has_flushed, reports_logs, is_rolled_back }) = self.crash else {
+            return;
+        };
+        let PartitionImage { leader, isr, last_known_elr, .. } = self.current;
+        self.is_leader_rolled_back |= is_rolled_back
+            && (*leader == broker || *isr == [broker] || *last_known_elr == [broker]);
         self.unverified.retain(|id| *id != broker);
         if self.current.is_electable(broker) && (has_flushed || (reports_logs && !has_elr)) {
             self.unverified.push(broker);
@@ -234,7 +249,9 @@ impl Target<'_> {
             return Choice::Clean(leader);
         }
         let at = TopicPartition { topic_id: self.rules.topic_id, partition: self.current.index };
+        let last_leader = self.last_leader();
         let candidate = |&id: &NodeId| {
+            let is_rolled_back = self.is_leader_rolled_back && last_leader == Some(id);
             let broker = self.image.cluster.broker(id).filter(|_| self.leaving != Some(id));
             let log_of = |broker| self.cluster.replica_log(broker, at, self.current);
             let is_returning = self.crash.is_some_and(|it| it.broker == id && it.reports_logs);
@@ -244,13 +261,14 @@ impl Target<'_> {
                 id,
                 log: broker.map_or(unregistered, log_of),
                 can_lead: self.can_lead(id),
-                is_unverified: self.unverified.contains(&id),
+                is_unverified: self.unverified.contains(&id) && !is_rolled_back,
+                is_rolled_back,
                 has_just_left: self.cluster.departures.is_recent(at, id),
                 is_new: self.adding.contains(&id),
             }
         };
         let replicas: Vec<_> = self.replicas.iter().map(candidate).collect();
-        log_comparison::choose(&replicas, self.last_leader(), self.election == Election::Unclean)
+        log_comparison::choose(&replicas, last_leader, self.election == Election::Unclean)
     }
 
     fn clean_leader(&self) -> Option<NodeId> {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use super::partition_change::Crash;
 use crate::metadata::MetadataImage;
@@ -33,12 +34,19 @@ impl Controller {
         let id = call.registration.broker_id;
         let known = batch.image().cluster.brokers.get(&id).cloned();
         let has_stopped = known.as_ref().is_some_and(|it| it.epoch == call.previous_broker_epoch);
+        // The epoch says nothing about a directory that was absent when it was recorded.
+        let has_same_dirs = |known: &&Arc<BrokerImage>| {
+            call.registration.log_dirs.iter().all(|dir| known.log_dirs.contains(dir))
+        };
+        let recorded_epoch =
+            known.as_ref().filter(has_same_dirs).map_or(-1, |it| it.recorded_epoch);
         let crash = Crash {
             broker: id,
             has_flushed: known
                 .as_ref()
                 .is_some_and(|it| Some(it.epoch) == call.flushed_broker_epoch),
             reports_logs: call.flushed_broker_epoch.is_some(),
+            is_rolled_back: call.disk_epoch.is_some_and(|epoch| epoch < recorded_epoch),
         };
         let same_process = known.filter(|it| it.incarnation_id == call.registration.incarnation_id);
         // A clean shutdown proves that the previous process is gone, even if its session has not expired.
@@ -53,10 +61,12 @@ impl Controller {
             return Err(ControllerError::BrokerNotRegistered(message.to_owned()));
         }
         let mut record = broker_record(batch.image(), call.registration)?;
+        (record.is_compared, record.recorded_epoch) = (crash.reports_logs, recorded_epoch);
         if let Some(known) = same_process {
             let BrokerImage { epoch, fenced, in_controlled_shutdown, .. } = *known;
             (record.broker_epoch, record.fenced) = (epoch, fenced);
             record.in_controlled_shutdown = in_controlled_shutdown;
+            record.accepts_short_session = known.accepts_short_session;
             record.cordoned_log_dirs.clone_from(&known.cordoned_log_dirs);
         } else {
             self.cluster.sessions.end(id);
@@ -72,6 +82,13 @@ impl Controller {
             }
             if !has_stopped && !crash.has_flushed {
                 self.cluster.departures.on_loss(id, epoch);
+            }
+            if crash.is_rolled_back {
+                tracing::warn!(
+                    broker = id,
+                    "a broker has returned with a disk from before its last run: partitions that it has led last wait for their other \
+                     replicas; if these are lost for good, run `millrace-tools leader-election --election-type unclean`"
+                );
             }
             let clean_shutdown = has_stopped;
             tracing::info!(broker = id, epoch, clean_shutdown, partitions, "registering a broker");

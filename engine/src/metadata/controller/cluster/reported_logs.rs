@@ -94,8 +94,17 @@ impl ReportedLogs {
         self.sender(broker).is_none_or(|it| it.reports_logs)
     }
 
-    /// Drops the reports on partitions that have a leader again, or are deleted.
+    #[cfg(test)]
+    pub fn knows(&self, broker: NodeId) -> bool {
+        self.registered_at.contains_key(&broker) || self.senders.contains_key(&broker)
+    }
+
+    /// Forgets unregistered brokers, and the reports on partitions that have a leader again or are deleted.
     pub fn on_change(&mut self, delta: &MetadataDelta) {
+        if let Some(cluster) = &delta.cluster {
+            self.registered_at.retain(|id, _| cluster.brokers.contains_key(id));
+            self.senders.retain(|id, _| cluster.brokers.contains_key(id));
+        }
         if self.by_partition.is_empty() {
             return;
         }

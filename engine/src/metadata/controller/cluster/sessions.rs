@@ -14,6 +14,8 @@ use crate::types::{Nanos, NodeId, Offset};
 const TICK_GAP_MS_MAX: u64 = 250;
 /// Outlasts a pause of 2 s between heartbeats that are 500 ms apart, and leaves clients a second to fail over within 5 s.
 const SHORT_SESSION_MS: u64 = 4_000;
+/// What a short session gets in addition under a new active controller. A broker may wait for the previous one twice on its way there.
+const SEARCH_MS: u64 = 2_000;
 /// A broker counts as heard for this long. Kafka's send a heartbeat every 2 s.
 const HEARD_MS: u64 = 2_500;
 /// For how long a broker's report of its disks counts.
@@ -51,6 +53,9 @@ impl Sessions {
             Self { timeout_ms, has_short_sessions, last_tick: now, by_broker: BTreeMap::new() };
         for broker in cluster.brokers.values().filter(|broker| !broker.fenced) {
             sessions.renew(broker.id, now, -1, None);
+            if broker.accepts_short_session && broker.is_active() {
+                sessions.shorten(broker.id);
+            }
         }
         sessions.by_broker.values_mut().for_each(|session| session.is_confirmed = false);
         sessions
@@ -132,7 +137,10 @@ impl Sessions {
         if 2 * self.by_broker.values().filter(is_heard).count() < self.by_broker.len() {
             return;
         }
-        let is_over = |it: &Session| it.is_short && self.silent_ms(it) > SHORT_SESSION_MS;
+        let is_over = |it: &Session| {
+            let limit_ms = SHORT_SESSION_MS + if it.is_confirmed { 0 } else { SEARCH_MS };
+            it.is_short && self.silent_ms(it) > limit_ms
+        };
         let over = self.by_broker.iter().filter(|(_, it)| it.end_reason.is_none() && is_over(it));
         for id in over.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.begin_to_end(id, "its short session has expired");

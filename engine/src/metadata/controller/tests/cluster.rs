@@ -102,6 +102,7 @@ impl Cluster {
             registration,
             previous_broker_epoch: -1,
             flushed_broker_epoch: None,
+            disk_epoch: None,
             is_migrating_zk_broker: false,
         })
     }

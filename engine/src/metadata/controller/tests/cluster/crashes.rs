@@ -1,9 +1,14 @@
 //! Elections among replicas whose brokers have crashed, and report their logs.
 
-use super::{Cluster, MIN_ISR, SESSION_MS, UNCLEAN, WITH_ELR, WITHOUT_ELR, outcome};
-use crate::metadata::controller::call::ElectLeaders;
+use std::sync::Arc;
+
+use super::{Cluster, MIN_ISR, SESSION_MS, UNCLEAN, WITH_ELR, WITHOUT_ELR, log_dir, outcome};
+use crate::metadata::controller::call::{ElectLeaders, UnregisterBroker};
+use crate::metadata::controller::cluster_calls::Activate;
+use crate::metadata::image_builder::ImageBuilder;
 use crate::metadata::log_summary::{LogReport, LogSummary};
 use crate::metadata::record;
+use crate::typed_call::TypedCall;
 use crate::types::{LeaderEpoch, NodeId, Offset};
 
 /// A log with these ends of epochs, of which nothing is known to be committed.
@@ -45,6 +50,31 @@ impl Cluster {
     fn return_with(&mut self, id: NodeId, epoch_ends: &[(LeaderEpoch, Offset)]) {
         self.restart(id, true);
         self.report(id, Some(log(epoch_ends)));
+    }
+
+    /// Starts a broker whose disks have recorded this epoch, and make no claim to have flushed.
+    fn restart_from(&mut self, id: NodeId, disk_epoch: i64) {
+        let mut call = self.new_process(id);
+        (call.flushed_broker_epoch, call.disk_epoch) = (Some(-1), Some(disk_epoch));
+        self.host.call(call).unwrap();
+        self.beat(id, |it| it.logs = Some(Vec::new()));
+    }
+
+    /// Broker 3 has restarted, and was the last of the replicas to fail. Returns the epoch of its first run too.
+    fn after_second_run(
+        features: &[(&str, i16)],
+        replicas: &[NodeId],
+        is_recorded: bool,
+    ) -> (Self, i64) {
+        let mut cluster = Self::new(features, 3);
+        let first = cluster.epoch(3);
+        cluster.beat(3, |it| it.has_recorded_epoch = true);
+        cluster.kill(3);
+        cluster.restart_from(3, first);
+        cluster.beat(3, |it| it.has_recorded_epoch = is_recorded);
+        cluster.create(replicas);
+        (1..=3).for_each(|id| cluster.kill(id));
+        (cluster, first)
     }
 
     fn elect_uncleanly(&mut self) -> String {
@@ -301,4 +331,86 @@ fn reports_of_an_earlier_epoch_or_process_do_not_count() {
     cluster.beat(2, |it| it.logs = Some(vec![report]));
     cluster.tick_after(100);
     assert_eq!(cluster.leader(), -1);
+}
+
+#[test]
+fn last_leader_from_an_earlier_run_waits_for_all_other_replicas() {
+    for features in [WITH_ELR, WITHOUT_ELR] {
+        let (mut cluster, first) = Cluster::after_second_run(features, &[1, 2, 3], true);
+        cluster.restart_from(3, first);
+        cluster.report(3, Some(log(&[(0, 10)])));
+        assert_eq!(cluster.leader(), -1);
+        // Neither a new controller nor a further run of the snapshot forgets it.
+        cluster.beat(3, |it| it.has_recorded_epoch = true);
+        cluster.fail_over();
+        cluster.kill(3);
+        cluster.return_with(3, &[(0, 10)]);
+        cluster.return_with(1, &[(0, 50)]);
+        for _ in 0..100 {
+            cluster.report(1, Some(log(&[(0, 50)])));
+            cluster.report(3, Some(log(&[(0, 10)])));
+        }
+        assert_eq!(cluster.leader(), -1);
+        cluster.return_with(2, &[(0, 100)]);
+        assert_eq!((cluster.leader(), cluster.partition().is_leader_rolled_back), (2, false));
+    }
+}
+
+#[test]
+fn last_leader_with_an_earlier_epoch_leads_if_waiting_is_pointless_or_unwanted() {
+    for features in [WITH_ELR, WITHOUT_ELR] {
+        // A run that has not recorded its epoch has crashed early, does not flush, or was one of Kafka or of release 0.4.
+        for (replicas, is_recorded, is_unclean) in
+            [(&[1, 2, 3][..], false, false), (&[3], true, false), (&[1, 2, 3], true, true)]
+        {
+            let (mut cluster, first) = Cluster::after_second_run(features, replicas, is_recorded);
+            cluster.restart_from(3, first);
+            cluster.report(3, Some(log(&[(0, 10)])));
+            if is_unclean {
+                assert_eq!(cluster.elect_uncleanly(), "ok");
+            }
+            assert_eq!(cluster.leader(), 3);
+        }
+    }
+}
+
+#[test]
+fn disk_that_was_not_mounted_in_the_last_run_is_no_snapshot() {
+    let (mut cluster, _) = Cluster::after_second_run(WITH_ELR, &[1, 2, 3], true);
+    let (own, mut call) = (cluster.epoch(3), cluster.new_process(3));
+    call.registration.log_dirs = vec![log_dir(3, 7)];
+    cluster.host.call(call).unwrap();
+    cluster.beat(3, |it| (it.has_recorded_epoch, it.want_fence) = (true, true));
+    cluster.kill(3);
+    cluster.restart_from(3, own);
+    assert_eq!(cluster.leader(), 3);
+}
+
+#[test]
+fn unverified_replica_is_forgotten_if_another_kind_of_controller_has_registered_its_broker() {
+    let mut cluster = Cluster::after_power_failure(WITH_ELR);
+    cluster.return_with(2, &[(0, 100)]);
+    let registration = cluster.host.image.cluster.broker(2).unwrap().to_record();
+    let mut builder = ImageBuilder::new(&cluster.host.image);
+    builder.apply(record::RegisterBroker { is_compared: false, ..registration }.into()).unwrap();
+    let (image, next) = (Arc::new(builder.image().clone()), cluster.host.controller.next_offset());
+    let mut successor = Cluster::controller(image, next, cluster.now);
+    drop(successor.call(0, Activate { bootstrap: Vec::new() }.into_call(), &mut || 1));
+    assert_eq!(cluster.partition().unverified_replicas, [2]);
+    assert!(
+        successor.image().topics.partition(cluster.at(0)).unwrap().unverified_replicas.is_empty()
+    );
+}
+
+#[test]
+fn unregistered_broker_is_forgotten() {
+    let mut cluster = Cluster::after_power_failure(WITH_ELR);
+    cluster.restart(2, false);
+    let known = |cluster: &Cluster| {
+        let state = &cluster.host.controller.cluster;
+        (state.logs.knows(2), state.departures.knows(2))
+    };
+    assert_eq!(known(&cluster), (true, true));
+    cluster.host.call(UnregisterBroker { broker_id: 2 }).unwrap();
+    assert_eq!(known(&cluster), (false, false));
 }

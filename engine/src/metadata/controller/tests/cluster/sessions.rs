@@ -8,7 +8,10 @@ use crate::types::NodeId;
 
 /// Three brokers, and a new active controller with sessions of 9 s.
 fn cluster(has_short_sessions: bool) -> Cluster {
-    let mut cluster = Cluster::new(WITH_ELR, 3);
+    with_new_controller(Cluster::new(WITH_ELR, 3), has_short_sessions)
+}
+
+fn with_new_controller(mut cluster: Cluster, has_short_sessions: bool) -> Cluster {
     let settings = ClusterSettings {
         session_timeout_ms: 9_000,
         has_short_sessions,
@@ -42,6 +45,22 @@ fn a_session_is_short_only_if_both_sides_agree_and_most_brokers_are_heard() {
         let mut cluster = cluster(is_offered);
         let reply = cluster.beat(1, |call| call.accepts_short_session = is_accepted);
         assert_eq!(reply.short_session_ms, (is_offered && is_accepted).then_some(4_000));
+        assert_eq!(seconds_until_fenced(&mut cluster, alive), expected);
+    }
+}
+
+#[test]
+fn a_short_session_stays_short_under_the_next_controller() {
+    for (is_offered, is_accepted, alive, expected) in [
+        (true, true, &[2, 3][..], 6),
+        (false, true, &[2, 3], 9),
+        (true, false, &[2, 3], 9),
+        (true, true, &[], 9),
+    ] {
+        let mut cluster = cluster(true);
+        cluster.kill(1);
+        cluster.beat(1, |call| call.accepts_short_session = is_accepted);
+        let mut cluster = with_new_controller(cluster, is_offered);
         assert_eq!(seconds_until_fenced(&mut cluster, alive), expected);
     }
 }

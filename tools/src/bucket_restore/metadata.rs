@@ -11,6 +11,7 @@ use millrace_engine::metadata::bootstrap::unsupported_features;
 use millrace_engine::metadata::broker_config::BrokerOverrides;
 use millrace_engine::metadata::configs::ResourceKind;
 use millrace_engine::metadata::controller::internal_topics::remote_log_metadata;
+use millrace_engine::metadata::controller::start_epoch::start_epoch;
 use millrace_engine::metadata::controller::topic_name::{
     REMOTE_LOG_METADATA, TRANSACTION_STATE, is_internal,
 };
@@ -23,6 +24,7 @@ use millrace_engine::types::{NodeId, TimestampMs, TopicId, TopicPartition};
 use millrace_tiering::checkpoint::format::{self, SavedMetadata};
 
 use super::checkpoints::Latest;
+use super::history::last_epoch;
 use super::report::Report;
 use super::search::FoundTopic;
 use super::{Restore, Result, refuse};
@@ -87,6 +89,7 @@ pub(super) fn derive(
         let is_new = !latest.older_topics.contains(id)
             && upload_times(topic).all(|time| time >= saved.time_ms);
         let warning = new.add_uploads(*id, topic, is_new, saved.time_ms)?;
+        new.raise_epochs(*id, topic, restore.options.now_ms)?;
         // The cluster removes the objects of a topic that it deletes, but Kafka often leaves them.
         let is_lost = warning == Some(UNUSED) && latest.older_topics.contains(id);
         let lines = if is_lost { &mut report.losses } else { &mut report.warnings };
@@ -164,6 +167,23 @@ impl Builder {
                 .or(has_grown
                     .then_some("got partitions after the last checkpoint: check their number")),
         )
+    }
+
+    /// A single node that has started after the saved metadata has uploaded with epochs from its clock, which no margin covers.
+    fn raise_epochs(
+        &mut self,
+        id: TopicId,
+        found: &FoundTopic,
+        now_ms: TimestampMs,
+    ) -> io::Result<()> {
+        for (&partition, segments) in &found.partitions {
+            let at = TopicPartition { topic_id: id, partition };
+            let Some(old) = self.image.image().topics.partition(at) else { continue };
+            let (used, saved) = (segments.iter().map(last_epoch).max(), old.leader_epoch);
+            let leader_epoch = used.unwrap_or(saved).min(start_epoch(saved, now_ms)).max(saved);
+            self.apply(record::Partition { leader_epoch, ..old.to_record(id) })?;
+        }
+        Ok(())
     }
 
     /// Gives tiered topics their old limits as settings of their own, where the defaults of this node would delete more.

@@ -31,6 +31,7 @@ mod racks;
 mod reassign_partitions;
 mod register_broker;
 pub mod scram;
+pub mod start_epoch;
 pub mod topic_name;
 mod unregister_controller;
 mod update_features;
@@ -169,7 +170,7 @@ impl Controller {
     ) -> ControllerResult {
         let mut batch = WriteBatch::new(&self.image, self.next_offset);
         let validate_only = call.is_validate_only();
-        let reply = self.decide(&mut batch, call, random);
+        let reply = self.decide(&mut batch, now_ms, call, random);
         if validate_only {
             batch = WriteBatch::new(&self.image, self.next_offset);
         }
@@ -180,6 +181,7 @@ impl Controller {
     fn decide(
         &mut self,
         batch: &mut WriteBatch,
+        now_ms: TimestampMs,
         call: ControllerCall,
         random: Random<'_>,
     ) -> ControllerReply {
@@ -202,7 +204,10 @@ impl Controller {
             C::AllocateProducerIds(call) => {
                 R::AllocateProducerIds(producer_ids::allocate(batch, &call))
             }
-            C::RegisterBroker(call) => R::RegisterBroker(register_broker::register(batch, *call)),
+            C::RegisterBroker(call) => {
+                let has_store = self.topic_defaults.has_store;
+                R::RegisterBroker(register_broker::register(batch, *call, has_store, now_ms))
+            }
             C::ReportOfflineLogDirs(call) => {
                 register_broker::remove_offline_log_dirs(batch, call.broker_id, &call.log_dirs);
                 R::ReportOfflineLogDirs(())

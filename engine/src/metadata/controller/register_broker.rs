@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 
 use super::call::BrokerRegistration;
 use super::error::ControllerError;
-use super::topic_name::{SHARE_GROUP_STATE, is_internal};
+use super::start_epoch::start_epoch;
+use super::topic_name::{SHARE_GROUP_STATE, can_tier, is_internal};
 use super::write_batch::WriteBatch;
 use crate::metadata::record::{self, MetadataRecord};
 use crate::metadata::support::is_tiered;
 use crate::metadata::topics::{NO_LEADER, PartitionImage};
-use crate::types::{NodeId, TopicPartition, Uuid};
+use crate::types::{NodeId, TimestampMs, TopicPartition, Uuid};
 
 /// Directory ids below this value are reserved.
 const DIRECTORY_IDS_RESERVED: u128 = 100;
@@ -20,11 +21,13 @@ const DIRECTORY_IDS_RESERVED: u128 = 100;
 /// its partitions when it stops.
 ///
 /// A crash or a repair may have shortened logs. Share groups learn from the end of a leader epoch which offsets are used again, so a
-/// node that has their state begins new epochs. So do tiered logs, or remote segments with the lost records would pass for uploads of the
-/// new ones. Other logs avoid that cost, which is one file write for each partition.
+/// node that has their state begins new epochs. So do logs that are or may become tiered, or remote segments with the lost records would pass
+/// for uploads of the new ones. Other logs avoid that cost, which is one file write for each partition.
 pub(super) fn register(
     batch: &mut WriteBatch,
     registration: BrokerRegistration,
+    has_store: bool,
+    now_ms: TimestampMs,
 ) -> Result<i64, ControllerError> {
     check(batch, &registration)?;
     let id = registration.broker_id;
@@ -54,14 +57,22 @@ pub(super) fn register(
     let mut records: Vec<MetadataRecord> = vec![register.into(), unfence.into()];
     let has_share_state = batch.image().topics.by_name(SHARE_GROUP_STATE).is_some();
     for topic in batch.image().topics.iter() {
-        let begins_epochs = (has_share_state && !is_internal(&topic.name))
-            || is_tiered(&batch.image().configs, &topic.name);
+        let may_upload =
+            (has_store && can_tier(&topic.name)) || is_tiered(&batch.image().configs, &topic.name);
+        let begins_epochs = may_upload || (has_share_state && !is_internal(&topic.name));
         let candidates = topic.partitions.iter().filter(|partition| {
             partition.leader == NO_LEADER || (begins_epochs && partition.leader == id)
         });
-        let elected = candidates.filter_map(|partition| elect(partition, id));
-        let change = |change| record::PartitionChange { topic_id: topic.id, ..change };
-        records.extend(elected.map(|elected| MetadataRecord::from(change(elected))));
+        for partition in candidates {
+            let Some(change) = elect(partition, id) else { continue };
+            // A change can only add one.
+            let leader_epoch = start_epoch(partition.leader_epoch, now_ms) - 1;
+            if may_upload && leader_epoch > partition.leader_epoch {
+                let jump = record::Partition { leader_epoch, ..partition.to_record(topic.id) };
+                records.push(jump.into());
+            }
+            records.push(record::PartitionChange { topic_id: topic.id, ..change }.into());
+        }
     }
     let moved = registration.moved_partitions.into_iter();
     records.extend(moved.filter_map(|(at, directory)| directory_change(batch, at, id, directory)));

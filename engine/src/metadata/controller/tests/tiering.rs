@@ -3,7 +3,9 @@
 use super::*;
 use crate::metadata::configs::ResourceKind;
 use crate::metadata::controller::call::{AlterConfigs, ResourceValues};
+use crate::metadata::controller::start_epoch::start_epoch;
 
+const NOW_MS: i64 = 1_800_000_000_000;
 const ENABLED: (&str, Option<&str>) = ("remote.storage.enable", Some("true"));
 
 fn with_store(is_embedded: bool) -> Harness {
@@ -63,5 +65,34 @@ fn both_kinds_of_controller_apply_the_rules_of_kafka() {
                 with_store(is_embedded).call(AlterConfigs { resources, validate_only: false });
             assert_eq!(results[0].result.is_ok(), is_valid, "{settings}: {results:?}");
         }
+    }
+}
+
+#[test]
+fn copies_of_a_single_node_start_with_different_leader_epochs() {
+    let epochs_after_start = |has_store, now_ms| {
+        let mut host = with_store(true);
+        host.create(topic("plain", 1, 1)).unwrap();
+        host.create(topic("__remote_log_metadata", 1, 1)).unwrap();
+        Arc::make_mut(&mut host.controller.topic_defaults).has_store = has_store;
+        let call = Box::new(registration(1)).into_call();
+        let image = host.controller.call(now_ms, call, &mut || 1).update.unwrap().image;
+        ["a", "plain", "__remote_log_metadata"]
+            .map(|name| image.topics.by_name(name).unwrap().partitions[0].leader_epoch)
+    };
+    let [original, plain, catalog] = epochs_after_start(true, NOW_MS);
+    assert_eq!([plain, catalog], [original, 0]);
+    assert_eq!(epochs_after_start(true, NOW_MS + 5_000), [original + 5, original + 5, 0]);
+    assert_eq!(epochs_after_start(false, NOW_MS)[1], 0);
+}
+
+#[test]
+fn start_epochs_rise_whatever_the_clock_and_the_margins() {
+    let epoch = start_epoch(0, NOW_MS);
+    assert_eq!([0, -60_000].map(|ms| start_epoch(epoch, NOW_MS + ms)), [epoch + 1; 2]);
+    let restored = epoch + 1_000_000;
+    assert_eq!([5, 9].map(|s| start_epoch(restored, NOW_MS + s * 1_000) - restored), [5, 9]);
+    for now_ms in [i64::MIN, 0, i64::MAX] {
+        assert!((epoch + 1..epoch + 1_000_000).contains(&start_epoch(epoch, now_ms)));
     }
 }

@@ -8,15 +8,16 @@ use std::ops::Range;
 
 use millrace_engine::partition::epochs::LeaderEpochs;
 use millrace_engine::types::{LeaderEpoch, Offset};
+use millrace_store::ErrorKind;
 use millrace_store::format::SegmentName;
 use millrace_tiering::catalog::{History, REWRITER, RemoteSegment, Segments};
 use millrace_tiering::checkpoint::format::SavedLog;
 
-use super::Result;
 use super::bucket::Bucket;
 use super::checkpoints::id_of;
 use super::plan::PlannedLog;
 use super::rewrite::read_producers;
+use super::{RestoreError, Result};
 
 #[derive(Default)]
 pub(super) struct Chain {
@@ -72,10 +73,11 @@ impl Chain {
         if let Some(other) = others.max_by_key(|it| (last_epoch(it), it.end))
             && !saved.has_transactions
             && let end = saved.end.max(chain.offsets.end)
-            && let longer = read_epochs(bucket, &name(&other)).await?
-            && continues(History { end, ..history }, &longer)
             && other.end > end
-            && !read_producers(bucket, &name(&other)).await?.has_transactions()
+            && let Some(longer) = if_intact(read_epochs(bucket, &name(&other)).await)?
+            && continues(History { end, ..history }, &longer)
+            && if_intact(read_producers(bucket, &name(&other)).await)?
+                .is_some_and(|it| !it.has_transactions())
         {
             chain = Self { continued_from: Some(end), ..Self::choose(&all, &longer, saved.start) };
         }
@@ -84,8 +86,8 @@ impl Chain {
         Ok(chain)
     }
 
-    /// A backup of a stopped node begins the same leader epoch at the same offset as its original. Only the segments show that: the
-    /// files of one log do not overlap.
+    /// A plain copy of a cluster, or a backup under release 0.4, can use the same leader epochs as its original. Only the segments show
+    /// that: the files of one log do not overlap.
     pub fn keep_ambiguous(&mut self, found: &[RemoteSegment], start: Offset) {
         let history = History { epochs: self.epochs.starts(), start, end: self.offsets.end };
         let mut uploads = Vec::from_iter(
@@ -168,6 +170,18 @@ impl Chain {
             |it: &RemoteSegment| chain.abandoned.is_empty() && !used.contains(&it.id);
         chain.obsolete = all.iter().filter(|it| it.end <= start || is_duplicate(it)).collect();
         chain
+    }
+}
+
+/// A corrupt segment proves no history. Its offsets then count as abandoned.
+fn if_intact<T>(read: Result<T>) -> Result<Option<T>> {
+    match read {
+        Err(RestoreError::Store(error))
+            if matches!(error.kind, ErrorKind::Corrupt | ErrorKind::NotFound) =>
+        {
+            Ok(None)
+        }
+        read => read.map(Some),
     }
 }
 

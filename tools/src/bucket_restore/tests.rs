@@ -1,16 +1,22 @@
 //! Which segments and which cut a restore chooses.
 
+use futures_lite::future::block_on;
 use millrace_engine::partition::epochs::LeaderEpochs;
 use millrace_engine::types::{TopicPartition, Uuid};
+use millrace_store::format::{ChunkIndex, Indexes, Manifest, StoredManifest};
+use millrace_store::{Store, StoreClient, StoreConfig};
 use millrace_tiering::catalog::{History, RemoteSegment, SegmentState, Segments};
 use millrace_tiering::checkpoint::format::{
     Checkpoint, SavedGroups, SavedLog, SavedOffset, SavedTopic,
 };
 
+use super::bucket::Bucket;
 use super::checkpoints::Latest;
 use super::cut::Cut;
 use super::history::{Chain, continues};
 use super::known_segments::{GROUP_SEGMENTS, KnownSegments};
+use super::progress::Progress;
+use super::retrying_store::RetryingStore;
 
 const LOG: TopicPartition = TopicPartition { topic_id: Uuid(100), partition: 0 };
 const OFFSETS: Uuid = Uuid(101);
@@ -204,4 +210,33 @@ fn the_cut_is_the_last_round_that_the_bucket_has_completely() {
         assert_eq!(cut.roll_back(1, offset(30, true)), [vec![], offset(30, true)]);
         assert_eq!(cut.roll_back(0, offset(30, false)), [offset(30, false), vec![]]);
     }
+}
+
+#[test]
+fn an_unreadable_segment_of_another_history_is_a_loss_and_no_error() {
+    let root = std::env::temp_dir().join(format!("millrace-abandoned-{}", std::process::id()));
+    std::fs::create_dir_all(&root).unwrap();
+    let settings = [("storage.root".to_owned(), root.display().to_string())].into();
+    let config = StoreConfig::parse(&settings).unwrap();
+    let store = RetryingStore::new(StoreClient::start(&config).unwrap(), Progress::new(|_| ()));
+    let bucket = Bucket { store, config, known: Default::default() };
+    let found = numbered(&[(0, 0, 10), (0, 10, 20)]);
+    let files = Indexes { leader_epoch: "0\n0\n".into(), ..Indexes::<bytes::Bytes>::default() };
+    let (checksums, (_, indexes)) = (files.checksums(), files.join());
+    let manifest = Manifest { chunks: ChunkIndex::plain(100, 100), indexes, segment: None };
+    let stored = StoredManifest::new(&manifest, Some(checksums)).unwrap();
+    let keys = bucket.keys(&found[1].name(LOG, "topic")).unwrap();
+    block_on(stored.upload_checksums(&bucket.store, &keys)).unwrap();
+    for (key, bytes) in [(keys.manifest, stored.manifest), (keys.indexes, "corrupt".into())] {
+        block_on(bucket.store.put(&key, vec![bytes])).unwrap();
+    }
+    let epochs = epochs(&[(0, 0), (1, 10)]).to_text().into();
+    let saved = SavedLog { topic_id: LOG.topic_id, end: 10, epochs, ..SavedLog::default() };
+    let chain = block_on(Chain::read(&bucket, "topic", &saved, &found, None));
+    std::fs::remove_dir_all(root).unwrap();
+    let chain = chain.unwrap();
+    assert_eq!(
+        (chain.offsets, chain.abandoned.first(), chain.obsolete),
+        (0..10, Some(&(10..20)), vec![])
+    );
 }

@@ -3,6 +3,7 @@
 
 use bytes::{Buf, Bytes};
 
+use super::padding::pad_to_checksum;
 use super::{Indexes, Manifest};
 use crate::StoreError;
 
@@ -55,6 +56,14 @@ impl StoredManifest {
             out.into()
         });
         Ok(Self { manifest, checksums })
+    }
+
+    /// Encodes a replacement for a lost manifest that matches its `checksums`. These stay as they are, so the lost one can be put back.
+    pub fn replacing(manifest: &Manifest, checksums: Bytes) -> Result<Self, StoreError> {
+        let wanted = checksums.get(1..).and_then(|mut rest| rest.try_get_u32().ok());
+        let manifest = pad_to_checksum(&manifest.encode()?, wanted.unwrap_or_default()).into();
+        let stored = Self { manifest, checksums: Some(checksums) };
+        stored.decode().map(|_| stored)
     }
 
     /// Splits an `.indexes` object at the positions where its checksums match, which replaces the layout in a lost manifest.

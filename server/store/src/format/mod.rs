@@ -5,6 +5,7 @@ mod chunks;
 mod json;
 mod keys;
 mod manifest;
+mod padding;
 #[cfg(test)]
 mod tests;
 

@@ -131,3 +131,19 @@ fn checksums_detect_a_changed_manifest_or_index() {
         assert!(StoredManifest { checksums, ..stored }.decode().is_err());
     }
 }
+
+#[test]
+fn a_replaced_manifest_matches_the_checksums_of_the_lost_one() {
+    let files = Indexes::<Bytes>::default();
+    let manifest = |chunk_bytes| Manifest {
+        chunks: ChunkIndex::plain(chunk_bytes, 250),
+        indexes: files.clone().join().1,
+        segment: None,
+    };
+    for chunk_bytes in 1..200 {
+        let lost = StoredManifest::new(&manifest(chunk_bytes), Some(files.checksums())).unwrap();
+        let new = StoredManifest::replacing(&manifest(7), lost.checksums.clone().unwrap()).unwrap();
+        assert_eq!((new.decode().unwrap().0, new.checksums), (manifest(7), lost.checksums));
+    }
+    assert!(StoredManifest::replacing(&manifest(7), Bytes::new()).is_err());
+}

@@ -11,6 +11,7 @@ use millrace_tiering::ownership::Owner;
 
 use crate::backup::output::sleep;
 use crate::bucket_restore::{RestoreError, SILENT_INTERVALS_MIN, tiering_of};
+use crate::directory::random_uuid;
 
 /// What the store has, before anything is changed.
 pub struct TakeOver {
@@ -87,12 +88,7 @@ impl TakeOver {
     pub async fn execute(self) -> Result<(), RestoreError> {
         let Self { claim, store, config, owner, mut condition, .. } = self;
         let place = (config.key_prefix.as_str(), claim.cluster_id.as_str());
-        let holder = Holder {
-            recovery: claim.recovery,
-            token: claim.token,
-            time_ms: 0,
-            is_taken_over: true,
-        };
+        let holder = Holder::taking_over(&claim, random_uuid().0 as u64);
         store.check().await?;
         if self.has_owner {
             let vacant = Holder { recovery: -1, ..Holder::default() };

@@ -11,6 +11,7 @@ use millrace_engine::io::Env;
 use millrace_engine::metadata::MetadataImage;
 use millrace_engine::metadata::controller::internal_topics;
 use millrace_engine::shard::call::{Call, Isolation, OffsetSpec, Reply};
+use millrace_engine::topic_config::TopicConfig;
 use millrace_engine::typed_call::TypedCall;
 use millrace_engine::types::{Nanos, NodeId, Offset, ShardId, TimestampMs, TopicPartition};
 use millrace_tiering::host::{Bound, Found, Led, Local, Urgency, Work};
@@ -112,6 +113,10 @@ impl<E: Env> Host for BrokerHost<E> {
         let config = self.broker.current_config();
         let current = config.tiering.as_ref().map_or(self.initial_settings, |it| it.settings);
         TieringSettings { memory_bytes: self.initial_settings.memory_bytes, ..current }
+    }
+
+    fn topic_defaults(&self) -> Arc<TopicConfig> {
+        Arc::clone(&self.broker.current_config().topic_defaults)
     }
 
     fn sensitive_settings(&self) -> fn(&str) -> bool {

@@ -1,13 +1,19 @@
-//! Recognizes the prefix of another Kafka cluster. It has no owner object, but only the cluster that has moved from Kafka knows its topics.
+//! Recognizes the prefix of another Kafka cluster. It has no owner object, but only the cluster that has moved from Kafka knows its topics
+//! and its uploads.
 
 use millrace_engine::metadata::support::is_tiered;
-use millrace_store::format::SegmentName;
+use millrace_engine::types::TopicPartition;
+use millrace_store::format::{ObjectKeys, SegmentName};
 
+use crate::holder::{self, Holder};
 use crate::ownership::Owner;
-use crate::{Tiering, TieringError};
+use crate::{Tiering, TieringError, wrong_place};
 
 /// The bucket may have any number of unrelated objects.
 const KEYS_MAX: usize = 1_000;
+/// The partitions that are searched for later uploads, and the keys of each.
+const LISTINGS_MAX: usize = 100;
+const LATER_KEYS_MAX: usize = 100;
 
 /// Fails if a prefix without an owner has segments, and none of them belongs to a topic of this cluster.
 pub(crate) async fn check(tiering: &Tiering) -> Result<(), TieringError> {
@@ -42,4 +48,43 @@ pub(crate) async fn check(tiering: &Tiering) -> Result<(), TieringError> {
         names[0].topic.escape_debug(),
         names[0].topic_id
     )))
+}
+
+/// Fails if a prefix that only Kafka has used continues a partition with a segment that the catalog lacks. This cluster is then a copy, and
+/// its original has run since.
+pub(crate) async fn check_later_uploads(tiering: &Tiering) -> Result<(), TieringError> {
+    let Tiering { host, store, catalog, config, .. } = tiering;
+    let (prefix, image, began) = (config.key_prefix.as_str(), host.image(), host.now());
+    if Holder::read(&**store, prefix, host.cluster_id()).await?.0.is_some() {
+        return Ok(());
+    }
+    let mut ends = Vec::new();
+    for topic in wrong_place::tiered_topics(&image) {
+        for partition in &topic.partitions {
+            let id = TopicPartition { topic_id: topic.id, partition: partition.index };
+            let last = catalog.since(id, began).await?.finished_from(0).last();
+            ends.extend(last.map(|it| (it.changed_ms, id, &topic.name, it.end)));
+        }
+    }
+    // The partitions with the most recent uploads are the most likely to have had another one.
+    ends.sort_unstable();
+    for (_, id, topic, end) in ends.into_iter().rev().take(LISTINGS_MAX) {
+        let folder = SegmentName::topic_folder(prefix, topic, id.topic_id);
+        let folder = format!("{folder}{}/", id.partition);
+        let later =
+            store.list(&folder, Some(&format!("{folder}{end:020}")), LATER_KEYS_MAX).await?;
+        for object in later.iter().filter(|it| it.key.ends_with(ObjectKeys::MANIFEST_SUFFIX)) {
+            // An upload is recorded before it writes its objects.
+            if let Some(name) = SegmentName::of_key(prefix, &object.key)
+                && catalog.current(id).await?.get(name.start_offset, name.id).is_none()
+            {
+                return Err(TieringError::NotAdmitted(format!(
+                    "another copy of this cluster has uploaded {} (in a drill, leave it so; if the original is gone for good, run {})",
+                    config.describe(&object.key),
+                    holder::command(tiering).await?
+                )));
+            }
+        }
+    }
+    Ok(())
 }

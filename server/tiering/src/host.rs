@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use millrace_engine::metadata::MetadataImage;
 use millrace_engine::shard::call::{Call, Reply};
+use millrace_engine::topic_config::TopicConfig;
 use millrace_engine::typed_call::TypedCall;
 use millrace_engine::types::{
     LeaderEpoch, Nanos, NodeId, Offset, ShardId, TimestampMs, TopicPartition, Uuid,
@@ -70,6 +71,8 @@ pub trait Host {
     fn is_single_node(&self) -> bool;
     /// The current settings.
     fn settings(&self) -> TieringSettings;
+    /// The current defaults for the settings of topics.
+    fn topic_defaults(&self) -> Arc<TopicConfig>;
     /// Tells the settings of brokers whose values clients cannot describe. They stay out of the bucket too.
     fn sensitive_settings(&self) -> fn(&str) -> bool;
     /// The latest metadata of this shard.

@@ -17,6 +17,7 @@ pub mod ownership;
 mod periodic;
 mod quota;
 pub mod read;
+mod rivals;
 pub mod settings;
 mod shared_task;
 mod signal;
@@ -49,6 +50,7 @@ pub struct Tiering {
     catalog: Rc<Catalog>,
     ownership: ownership::Ownership,
     standing: holder::Standing,
+    admission: rivals::Admission,
     reads: read::Reads,
     stats: RefCell<TieringStats>,
 }
@@ -60,6 +62,7 @@ impl Tiering {
             catalog: Catalog::new(Rc::clone(&host)),
             ownership: ownership::Ownership::default(),
             standing: holder::Standing::default(),
+            admission: rivals::Admission::default(),
             reads: read::Reads::new(&host, &config),
             stats: RefCell::default(),
             host,
@@ -72,6 +75,7 @@ impl Tiering {
     pub fn start(self: &Rc<Self>) {
         self.host.spawn(periodic::run(Rc::clone(self)));
         self.host.spawn(checkpoint::run(Rc::clone(self)));
+        self.host.spawn(ownership::watch(Rc::clone(self)));
     }
 
     /// The counters and the current state.

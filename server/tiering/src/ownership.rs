@@ -4,6 +4,7 @@
 //! waits for that long. Every write and every deletion, also that of a local segment, begins with [`ensure`].
 
 use std::cell::{Cell, RefCell};
+use std::rc::Rc;
 
 use bytes::Bytes;
 use millrace_engine::types::Nanos;
@@ -14,7 +15,7 @@ use crate::checkpoint::identity;
 use crate::holder::{self, Holder};
 use crate::settings::TieringSettings;
 use crate::slots::Slots;
-use crate::{Tiering, TieringError, foreign_prefix, wrong_place};
+use crate::{Tiering, TieringError, foreign_prefix, rivals, wrong_place};
 
 #[cfg(test)]
 #[path = "ownership_tests.rs"]
@@ -27,6 +28,8 @@ const LEASE_MS_MIN: u64 = 3_000;
 pub const LEASE_MS_MAX: u64 = 30_000;
 /// For this long after a failed renewal, callers get its error without another request.
 const RETRY_MS: u64 = 1_000;
+/// A copy that starts waits for one lease, within which this broker has to notice and reject it.
+const LOOKS_PER_LEASE: u64 = 3;
 const OBJECT_BYTES_MAX: u64 = 4_096;
 
 /// The content of the object.
@@ -103,6 +106,8 @@ pub(crate) struct Ownership {
     valid_until: Cell<Nanos>,
     renewals: Slots,
     is_claimed: Cell<bool>,
+    /// The duration that the owner object prescribes, or 0 before it has been read.
+    lease_ms: Cell<u64>,
     has_current_image: Cell<bool>,
 }
 
@@ -139,6 +144,29 @@ pub(crate) async fn ensure(tiering: &Tiering) -> Result<(), TieringError> {
     lease.problem.borrow().clone().map_or(Ok(()), Err)
 }
 
+/// Renews the lease early when an unknown broker has started, until this one stops.
+pub(crate) async fn watch(tiering: Rc<Tiering>) {
+    let Tiering { host, store, config, ownership: lease, .. } = &*tiering;
+    let is_holder = || {
+        let problem = lease.problem.borrow();
+        lease.is_claimed.get()
+            && !matches!(*problem, Some(TieringError::NotOwner(_) | TieringError::NotAdmitted(_)))
+    };
+    while !host.is_stopping() {
+        host.sleep_ms(lease.lease_ms.get().max(LEASE_MS_MIN) / LOOKS_PER_LEASE).await;
+        if is_holder()
+            && let Ok((Some(holder), _)) =
+                Holder::read(&**store, &config.key_prefix, host.cluster_id()).await
+            && rivals::is_contested(&**host, &holder)
+            && is_holder()
+        {
+            lease.valid_until.set(Nanos::default());
+            // The renewal reports its own problems.
+            drop(ensure(&tiering).await);
+        }
+    }
+}
+
 /// Returns the end of a new lease.
 async fn renew(tiering: &Tiering) -> Result<Nanos, TieringError> {
     let (host, store, prefix) = (&tiering.host, &*tiering.store, &tiering.config.key_prefix);
@@ -156,8 +184,12 @@ async fn renew(tiering: &Tiering) -> Result<Nanos, TieringError> {
         began = host.now();
         found = Owner::read(store, prefix).await?;
     }
-    if found.as_ref().is_some_and(|(it, _)| it.cluster_id == host.cluster_id() && !it.is_unused) {
-        holder::keep(tiering, false).await?;
+    if let Some((owner, _)) = &found
+        && owner.cluster_id == host.cluster_id()
+        && !owner.is_unused
+        && let Some(later) = holder::keep(tiering, false, owner.lease_ms).await?
+    {
+        (began, found) = (later, Owner::read(store, prefix).await?);
     }
     match found.map(|(owner, _)| owner) {
         Some(owner) if owner.cluster_id != host.cluster_id() => {
@@ -165,6 +197,7 @@ async fn renew(tiering: &Tiering) -> Result<Nanos, TieringError> {
         }
         Some(owner) if !owner.is_unused && host.now() < began.plus_ms(owner.lease_ms) => {
             tiering.ownership.is_claimed.set(true);
+            tiering.ownership.lease_ms.set(owner.lease_ms);
             Ok(began.plus_ms(owner.lease_ms))
         }
         _ => {
@@ -193,10 +226,13 @@ async fn claim(tiering: &Tiering, found: Option<(Owner, Version)>) -> Result<(),
         None => {
             foreign_prefix::check(tiering).await?;
             wrong_place::check(tiering, false).await?;
+            if !tiering.ownership.is_claimed.get() {
+                foreign_prefix::check_later_uploads(tiering).await?;
+            }
             (Owner::new(host.cluster_id(), &host.settings()), Condition::Absent)
         }
     };
-    holder::keep(tiering, true).await?;
+    holder::keep(tiering, true, owner.lease_ms).await?;
     match owner.write(&**store, &config.key_prefix, condition).await {
         Err(error) if error.kind != ErrorKind::Conflict => Err(error.into()),
         _ => Ok(()),

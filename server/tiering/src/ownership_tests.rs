@@ -5,12 +5,14 @@ use std::sync::Arc;
 
 use millrace_engine::metadata::image::Provenance;
 use millrace_engine::metadata::record;
+use millrace_engine::shard::call::Reply;
+use millrace_engine::shard::tiering::{TieredLogError, TieringReply};
 use millrace_engine::types::{TopicPartition, Uuid};
 
 use super::*;
 use crate::holder::{Claim, TOKEN_FILE, tokens_of_copy};
 use crate::test_host::{self, MemoryStore, TestHost};
-use crate::test_log::finished;
+use crate::test_log::{config, finished, log};
 
 const ORDERS: TopicPartition = TopicPartition { topic_id: Uuid(700), partition: 0 };
 
@@ -19,6 +21,8 @@ fn node(is_single_node: bool) -> Rc<TestHost> {
     let host = TestHost::new();
     host.is_single_node.set(is_single_node);
     create_tiered(&host, "orders", ORDERS.topic_id, 1);
+    let elsewhere = || TieringReply::DescribeLog(Err(TieredLogError::Changed));
+    host.on_call(move |_| Reply::Tiering(Box::new(elsewhere())));
     host
 }
 
@@ -47,6 +51,27 @@ impl Process {
         Self(Rc::clone(host), test_host::tiering(host, store.clone()))
     }
 
+    /// Also registers the broker, and lets it watch for copies.
+    fn register(host: &Rc<TestHost>, store: &Rc<MemoryStore>) -> Self {
+        let process = Self::start(host, store);
+        let (broker_id, incarnation_id) = (process.1.host.node_id(), process.1.host.random_id());
+        let broker_epoch = process.1.host.image().provenance.offset + 1;
+        host.apply(record::RegisterBroker {
+            broker_id,
+            incarnation_id,
+            broker_epoch,
+            ..Default::default()
+        });
+        host.is_stopping.set(false);
+        process.1.host.spawn(watch(Rc::clone(&process.1)));
+        process
+    }
+
+    fn stop(self) {
+        self.0.is_stopping.set(true);
+        self.0.run(self.1.host.sleep_ms(LEASE_MS_MAX));
+    }
+
     /// The refusal that it gets when its lease has passed.
     fn refusal(&self) -> Option<String> {
         self.0.run(self.1.host.sleep_ms(2 * LEASE_MS_MAX));
@@ -68,11 +93,10 @@ impl Process {
     fn take_over(&self) {
         let refusal = self.refusal().unwrap();
         let claim = refusal.split("--claim ").nth(1).unwrap().trim_end_matches(['`', ')']);
-        let Claim { recovery, token, cluster_id } = claim.parse().unwrap();
-        let (store, holder) =
-            (&*self.1.store, Holder { recovery, token, time_ms: 0, is_taken_over: true });
-        let (_, condition) = self.0.run(Holder::read(store, "", &cluster_id)).unwrap();
-        self.0.run(holder.write(store, ("", &cluster_id), condition)).unwrap();
+        let claim: Claim = claim.parse().unwrap();
+        let (store, holder) = (&*self.1.store, Holder::taking_over(&claim, self.1.host.random()));
+        let (_, condition) = self.0.run(Holder::read(store, "", &claim.cluster_id)).unwrap();
+        self.0.run(holder.write(store, ("", &claim.cluster_id), condition)).unwrap();
         assert_eq!(self.refusal(), None);
     }
 }
@@ -190,15 +214,117 @@ fn a_running_broker_writes_a_holder_again_that_has_disappeared() {
 }
 
 #[test]
-fn the_lost_objects_of_one_topic_do_not_stop_the_uploads_of_the_others() {
+fn the_lost_objects_of_many_topics_do_not_stop_the_uploads_of_the_others() {
     let (host, store) = (node(false), Rc::<MemoryStore>::default());
-    create_tiered(&host, "archive", Uuid(600), 20);
     let process = Process::start(&host, &store);
     assert_eq!(process.refusal(), None);
-    for partition in 0..20 {
-        process.record_upload(TopicPartition { topic_id: Uuid(600), partition }, "archive");
+    for topic_id in (600..640).map(Uuid) {
+        let name = format!("archive{}", topic_id.0);
+        create_tiered(&host, &name, topic_id, 2);
+        for partition in 0..2 {
+            process.record_upload(TopicPartition { topic_id, partition }, &name);
+        }
     }
     let manifest = process.record_upload(ORDERS, "orders");
     store.objects.borrow_mut().insert(manifest, "{}".into());
     assert_eq!(Process::start(&host, &store).refusal(), None);
+}
+
+#[test]
+fn only_a_place_that_the_cluster_has_claimed_may_lack_its_expired_segments() {
+    let (host, store) = (node(false), Rc::<MemoryStore>::default());
+    let process = Process::start(&host, &store);
+    assert_eq!(process.refusal(), None);
+    process.record_upload(ORDERS, "orders");
+    for (retention_ms, is_refused) in [(-1, true), (1_000, false)] {
+        let mut local = log(&[(0, 0)], &[10]);
+        config(&mut local).retention_ms = retention_ms;
+        let reply = move || TieringReply::DescribeLog(Ok(Box::new(local.clone())));
+        host.on_call(move |_| Reply::Tiering(Box::new(reply())));
+        assert_eq!(Process::start(&host, &store).refusal().is_some(), is_refused);
+        assert!(Process::start(&host, &Rc::default()).refusal().is_some());
+    }
+}
+
+#[test]
+fn a_running_original_rejects_a_plain_copy_until_that_takes_over() {
+    for is_single_node in [true, false] {
+        let (host, store) = (node(is_single_node), Rc::<MemoryStore>::default());
+        let original = Process::register(&host, &store);
+        assert_eq!(original.refusal(), None);
+        let disks = host.copy();
+        let copy = Process::register(&disks, &store);
+        assert!(copy.refusal().unwrap().contains("another copy"));
+        assert_eq!(original.refusal(), None);
+        copy.stop();
+        original.stop();
+        let copy = Process::register(&disks, &store);
+        assert!(copy.refusal().is_some(), "the refusal survives a restart");
+        let original = Process::register(&host, &store);
+        assert_eq!(original.refusal(), None);
+        copy.take_over();
+        assert!(original.refusal().is_some());
+        copy.stop();
+        assert_eq!(Process::register(&disks, &store).refusal(), None);
+    }
+}
+
+#[test]
+fn an_original_that_could_not_reach_the_store_rejects_the_copy_of_a_cluster_later() {
+    let (host, store) = (node(false), Rc::<MemoryStore>::default());
+    let own = Rc::new(MemoryStore { objects: Rc::clone(&store.objects), ..Default::default() });
+    let original = Process::register(&host, &own);
+    assert_eq!(original.refusal(), None);
+    own.is_down.set(true);
+    let copy = Process::register(&host.copy(), &store);
+    assert_eq!(copy.refusal(), None);
+    own.is_down.set(false);
+    assert_eq!([original.refusal().is_some(), copy.refusal().is_some()], [false, true]);
+}
+
+#[test]
+fn restarts_need_no_operator_and_keep_the_holder_small() {
+    for is_single_node in [true, false] {
+        let (host, store) = (node(is_single_node), Rc::<MemoryStore>::default());
+        for _ in 0..50 {
+            let process = Process::register(&host, &store);
+            assert_eq!(process.refusal(), None);
+            process.stop();
+        }
+        assert!(store.objects.borrow().values().all(|it| it.len() < 1_000));
+        store.is_full.set(true);
+        let process = Process::register(&host, &store);
+        assert_eq!([process.refusal().is_some(), process.refusal().is_some()], [true, false]);
+    }
+}
+
+#[test]
+fn a_broker_keeps_the_entries_of_its_own_cluster() {
+    let (host, store) = (node(false), Rc::<MemoryStore>::default());
+    let process = Process::register(&host, &store);
+    assert_eq!(process.refusal(), None);
+    let read = || host.run(Holder::read(&*store, "", "cluster")).unwrap();
+    let runs = [50, 60].map(|broker_epoch| {
+        host.apply(record::RegisterBroker { broker_id: 2, broker_epoch, ..Default::default() });
+        rivals::run_of(&process.1.host.image(), 2).unwrap()
+    });
+    let (mut holder, condition) = (read().0.unwrap(), read().1);
+    holder.runs.extend(runs.clone());
+    host.run(holder.write(&*store, ("", "cluster"), condition)).unwrap();
+    assert_eq!(process.refusal(), None);
+    let holder = read().0.unwrap();
+    assert_eq!([&holder.rejected[..], &holder.runs[1..]].concat(), runs);
+}
+
+#[test]
+fn a_copy_of_a_kafka_cluster_that_has_uploaded_since_needs_a_take_over() {
+    let (host, store) = (node(false), Rc::<MemoryStore>::default());
+    let process = Process::start(&host, &store);
+    let known = process.record_upload(ORDERS, "orders");
+    let later = process.1.keys(ORDERS, "orders", &finished(&[(0, 10)], 20)).unwrap().manifest;
+    store.objects.borrow_mut().extend([known, later.clone()].map(|key| (key, "{}".into())));
+    assert!(process.refusal().unwrap().contains("another copy"));
+    assert_eq!(store.objects.borrow().len(), 2);
+    store.objects.borrow_mut().remove(&later);
+    assert_eq!(process.refusal(), None);
 }

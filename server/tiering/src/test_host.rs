@@ -21,6 +21,7 @@ use millrace_engine::metadata::image_builder::ImageBuilder;
 use millrace_engine::metadata::record::{self, MetadataRecord};
 use millrace_engine::record::batch::{BatchHeader, stamp_leader};
 use millrace_engine::shard::call::{Call, Reply};
+use millrace_engine::topic_config::TopicConfig;
 use millrace_engine::types::{
     Nanos, NodeId, Offset, ShardId, TimestampMs, TopicId, TopicPartition,
 };
@@ -37,7 +38,7 @@ const NODE: NodeId = 1;
 type CallHandler = Box<dyn FnMut(Call) -> Reply>;
 
 pub(crate) struct TestHost {
-    sim: Sim,
+    sim: Rc<Sim>,
     env: SimEnv,
     pub image: RefCell<Arc<MetadataImage>>,
     on_call: RefCell<Option<CallHandler>>,
@@ -49,6 +50,7 @@ pub(crate) struct TestHost {
     pub requests: Cell<usize>,
     pub are_leaders_down: Cell<bool>,
     pub is_single_node: Cell<bool>,
+    pub is_stopping: Cell<bool>,
 }
 
 pub(crate) fn tiering(host: &Rc<TestHost>, store: Rc<dyn Store>) -> Rc<Tiering> {
@@ -58,7 +60,20 @@ pub(crate) fn tiering(host: &Rc<TestHost>, store: Rc<dyn Store>) -> Rc<Tiering> 
 
 impl TestHost {
     pub fn new() -> Rc<Self> {
-        let sim = Sim::new(1);
+        Self::within(Rc::new(Sim::new(1)))
+    }
+
+    /// A node with a copy of this one's disks, in the same simulation.
+    pub fn copy(&self) -> Rc<Self> {
+        let copy = Self::within(Rc::clone(&self.sim));
+        copy.image.replace(self.image());
+        copy.logs.replace(self.logs.borrow().clone());
+        copy.files.replace(self.files.borrow().clone());
+        copy.is_single_node.set(self.is_single_node.get());
+        copy
+    }
+
+    fn within(sim: Rc<Sim>) -> Rc<Self> {
         Rc::new(Self {
             env: sim.env(0),
             sim,
@@ -70,6 +85,7 @@ impl TestHost {
             requests: Cell::new(0),
             are_leaders_down: Cell::new(false),
             is_single_node: Cell::new(false),
+            is_stopping: Cell::new(false),
         })
     }
 
@@ -161,6 +177,10 @@ impl Host for TestHost {
         self.settings.get()
     }
 
+    fn topic_defaults(&self) -> Arc<TopicConfig> {
+        Arc::default()
+    }
+
     fn sensitive_settings(&self) -> fn(&str) -> bool {
         |name| name != "log.retention.ms"
     }
@@ -174,7 +194,7 @@ impl Host for TestHost {
     }
 
     fn is_stopping(&self) -> bool {
-        false
+        self.is_stopping.get()
     }
 
     fn now(&self) -> Nanos {
@@ -269,6 +289,7 @@ pub(crate) struct MemoryStore {
     pub is_down: Cell<bool>,
     /// Makes conditional writes fail.
     pub is_full: Cell<bool>,
+    pub requests: Cell<usize>,
 }
 
 impl MemoryStore {
@@ -276,6 +297,7 @@ impl MemoryStore {
         &self,
         work: impl FnOnce(&mut Objects) -> Result<T, ErrorKind>,
     ) -> Pending<T> {
+        self.requests.update(|count| count + 1);
         let result = if self.is_down.get() {
             Err(ErrorKind::Unavailable)
         } else {

@@ -1,6 +1,7 @@
 """A copy of a node leaves the bucket of its original alone, until an operator takes it over."""
 
 import re
+import shutil
 from pathlib import Path
 
 import object_store
@@ -60,3 +61,25 @@ def drill(context: Context) -> None:
             topic.wait_for_local_retention(copy.data)
             topic.verify(10)
             claim_of(original)
+
+
+@check("tiered take-over: a snapshot with the current token leaves the bucket to its running original",
+       needs=("venv",), stage=FRESH, targets=("millrace",), seconds=400)
+def snapshot(context: Context) -> None:
+    settings = controllers.SETTINGS | object_store.directory(context.work / "bucket") | SETTINGS
+    settings |= {"millrace.tiering.checkpoint.interval.ms": 3_600_000}
+    with context.fresh(settings) as original:
+        context.broker = original
+        topic, copy = Topic(context, None, "orders"), context.fresh(settings, "copy")
+        topic.produce(2)
+        topic.wait_for_local_retention(original.data)
+        original.freeze()
+        shutil.copytree(original.data, copy.data, dirs_exist_ok=True)
+        original.resume()
+        with copy as context.broker:
+            topic.delete_records(10)
+            claim_of(copy)
+        context.broker = original
+        topic.produce(2)
+        topic.wait_for_local_retention(original.data)
+        topic.verify()

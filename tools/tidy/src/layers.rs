@@ -398,7 +398,7 @@ pub const SERVER: &[Layer] = &[
     layer(
         "tiering",
         &["api", "cluster", "config", "protocol", "tiering_calls"],
-        &["io", "metadata", "rpc", "shard", "typed_call", "types"],
+        &["io", "metadata", "rpc", "shard", "topic_config", "typed_call", "types"],
     ),
     // Generates documents from tables in the code.
     layer(

@@ -19,15 +19,18 @@ use crate::{Tiering, TieringError, local_log, ownership};
 /// The pauses before the first pass and between passes, in checkpoint intervals.
 const FIRST_PAUSE_INTERVALS: u64 = 10;
 const PAUSE_INTERVALS: u64 = 60;
+/// What the audit may spend in an interval, in attempts to write a manifest again. Most attempts that recur take two small reads.
+const COST_PER_INTERVAL: u64 = 128;
 /// Listings cost as much as writes.
-const PAGES_PER_INTERVAL: u64 = 8;
+const PAGE_COST: u64 = 16;
 const KEYS_PER_PAGE: usize = 1_000;
 /// Their objects fit into one page.
 const SEGMENTS_PER_STEP: usize = 240;
 
 struct Audit {
     tiering: Rc<Tiering>,
-    pages: u64,
+    /// The cost since the last pause.
+    spent: u64,
     /// The last result for each partition that lacks objects.
     missing: BTreeMap<TopicPartition, MissingObjects>,
 }
@@ -35,7 +38,7 @@ struct Audit {
 /// Audits the partitions that this broker leads, until it stops.
 pub(super) async fn run(tiering: Rc<Tiering>) {
     let (host, job) = (Rc::clone(&tiering.host), Job::default());
-    let mut audit = Audit { tiering, pages: 0, missing: BTreeMap::new() };
+    let mut audit = Audit { tiering, spent: 0, missing: BTreeMap::new() };
     audit.pause(FIRST_PAUSE_INTERVALS).await;
     while !host.is_stopping() {
         job.run(|| "check the objects in the bucket".to_owned(), audit.pass()).await;
@@ -48,6 +51,14 @@ impl Audit {
         let host = &self.tiering.host;
         host.sleep_ms(host.settings().checkpoint_interval_ms.max(1).saturating_mul(intervals))
             .await;
+    }
+
+    async fn spend(&mut self, cost: u64) {
+        if self.spent + cost > COST_PER_INTERVAL {
+            self.spent = 0;
+            self.pause(1).await;
+        }
+        self.spent += cost;
     }
 
     async fn pass(&mut self) -> Result<(), TieringError> {
@@ -106,10 +117,11 @@ impl Audit {
             // Another cluster may have deleted them, or the bucket may be the wrong one.
             ownership::ensure(&tiering).await?;
             for (segment, keys, lacking) in self.incomplete(id, &log.topic, &step).await? {
+                let is_manifest = lacking == [keys.manifest.as_str()];
+                self.spend(is_manifest.into()).await;
                 // A deletion is recorded before it removes the objects.
                 let current = catalog.current(id).await?.get(segment.start, segment.id);
                 let is_gone = current.is_none_or(|it| !it.is_finished());
-                let is_manifest = lacking == [keys.manifest.as_str()];
                 if !(is_gone
                     || is_manifest
                         && lost_manifest::rewrite(&tiering, (id, &log.topic), segment, &keys)
@@ -165,10 +177,7 @@ impl Audit {
         // A hyphen follows the offset, and sorts before a dot.
         let end = format!("{folder}{last:020}.");
         loop {
-            self.pages += 1;
-            if self.pages.is_multiple_of(PAGES_PER_INTERVAL) {
-                self.pause(1).await;
-            }
+            self.spend(PAGE_COST).await;
             let page = self.tiering.store.list(folder, Some(&after), KEYS_PER_PAGE).await?;
             let next = page.get(KEYS_PER_PAGE - 1).map(|it| it.key.clone()).filter(|it| *it < end);
             let prefix = &self.tiering.config.key_prefix;

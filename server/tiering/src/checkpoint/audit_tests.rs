@@ -1,6 +1,7 @@
 //! A broker whose objects disappear from the bucket.
 
 use bytes::Bytes;
+use millrace_engine::metadata::broker_config::RETENTION_SUSPENDED;
 use millrace_engine::metadata::record::Config;
 use millrace_engine::shard::call::Reply;
 use millrace_engine::shard::tiering::TieringReply;
@@ -126,4 +127,49 @@ fn a_missing_plan_is_reported_while_rewritten_segments_need_it() {
     broker.upload(0, REWRITER);
     broker.wait_minutes(15);
     assert!(broker.tiering.current_stats().problem().unwrap().contains("cluster/plan"));
+}
+
+#[test]
+fn a_manifest_can_be_put_back_after_it_was_written_again() {
+    let broker = Broker::new();
+    let keys = broker.upload(0, 1);
+    let (before, lost) = (broker.indexes(&keys), broker.remove(&keys.manifest));
+    broker.wait_minutes(15);
+    assert_eq!(broker.indexes(&keys), before);
+    let replaced = broker.store.objects.borrow_mut().insert(keys.manifest.clone(), lost.clone());
+    assert_ne!(replaced, Some(lost));
+    assert_eq!(broker.indexes(&keys), before);
+}
+
+#[test]
+fn compressed_segments_without_manifests_cost_few_reads_in_each_interval() {
+    let broker = Broker::new();
+    for keys in (0..400).map(|offset| broker.upload(offset, 1)) {
+        broker.remove(&keys.manifest);
+        broker.store.objects.borrow_mut().insert(keys.log, b"\x28\xb5\x2f\xfdframe"[..].into());
+    }
+    for _ in 0..20 {
+        let before = broker.store.requests.get();
+        broker.wait_minutes(1);
+        assert!(broker.store.requests.get() - before < 300);
+    }
+    assert_eq!(broker.tiering.current_stats().missing_objects.count, 400);
+}
+
+#[test]
+fn checkpoints_have_the_limits_that_apply_after_a_suspension_of_all_brokers() {
+    let broker = Broker::new();
+    let saved_ms = |suspended_on: &str| {
+        broker.host.apply(Config {
+            resource_type: ResourceKind::BROKER.0,
+            resource_name: suspended_on.to_owned().into(),
+            name: RETENTION_SUSPENDED.into(),
+            value: Some("true".into()),
+        });
+        broker.wait_minutes(2);
+        let objects = broker.store.objects.borrow();
+        let (_, last) = objects.iter().rfind(|(key, _)| key.ends_with(".checkpoint")).unwrap();
+        format::decode::<Checkpoint>(last).unwrap().logs[0].retention_ms
+    };
+    assert_eq!(["1", ""].map(saved_ms), [-1, TopicConfig::default().retention_ms]);
 }

@@ -53,7 +53,7 @@ message! {
         start: Offset,
         end: Offset,
         has_transactions: bool,
-        /// The limits that were in effect, which may come from the broker's defaults. Negative without a limit.
+        /// The limits of the topic, which may come from the broker's defaults. Negative without a limit.
         retention_ms: i64,
         retention_bytes: i64,
         /// The content of `leader-epoch-checkpoint`, if the log is tiered.

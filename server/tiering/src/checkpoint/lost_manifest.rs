@@ -28,14 +28,16 @@ pub(super) async fn rewrite(
     }
     let bytes = u64::from(segment.bytes);
     let download = async {
-        let first = store.get_range(&keys.log, 0..bytes.min(4)).await?;
-        store.get_range(&keys.log, bytes.saturating_sub(1)..bytes).await?;
+        if *store.get_range(&keys.log, 0..bytes.min(4)).await? == ZSTD_MAGIC {
+            return Ok(None);
+        }
         let checksums = store.get(&keys.checksums, CHECKSUMS_BYTES).await?;
+        store.get_range(&keys.log, bytes.saturating_sub(1)..bytes).await?;
         let indexes = store.get(&keys.indexes, host.settings().upload_bytes()).await;
-        indexes.map(|indexes| (first, checksums.bytes, indexes.bytes))
+        indexes.map(|indexes| Some((checksums.bytes, indexes.bytes)))
     };
     let (checksums, indexes) = match download.await {
-        Ok((first, checksums, indexes)) if *first != ZSTD_MAGIC => (checksums, indexes),
+        Ok(Some(objects)) => objects,
         Err(error) if !matches!(error.kind, ErrorKind::NotFound | ErrorKind::Corrupt) => {
             return Err(error.into());
         }
@@ -44,12 +46,11 @@ pub(super) async fn rewrite(
     let chunks = ChunkIndex::plain(config.chunk_bytes, bytes);
     let segment = Some(segment.summary(partition, topic));
     let encode = move || {
-        let files = StoredManifest::split_indexes(&checksums, indexes)?;
-        let (checksums, (_, indexes)) = (files.checksums(), files.join());
-        StoredManifest::new(&Manifest { chunks, indexes, segment }, Some(checksums)).ok()
+        let (_, indexes) = StoredManifest::split_indexes(&checksums, indexes)?.join();
+        StoredManifest::replacing(&Manifest { chunks, indexes, segment }, checksums).ok()
     };
     let Some(stored) = host.compute(Urgency::Background, encode).await? else { return Ok(false) };
-    manifest::upload(tiering, keys, stored).await?;
+    manifest::upload(tiering, keys, StoredManifest { checksums: None, ..stored }).await?;
     let object = config.describe(&keys.manifest);
     tracing::warn!(
         object,

@@ -23,6 +23,7 @@ use bytes::Bytes;
 use millrace_engine::io::join_all::join_all;
 use millrace_engine::metadata::MetadataImage;
 use millrace_engine::metadata::bootstrap::store_implied_features;
+use millrace_engine::metadata::broker_config::BrokerOverrides;
 use millrace_engine::metadata::configs::ResourceKind;
 use millrace_engine::metadata::controller::topic_name::{
     CONSUMER_OFFSETS, REMOTE_LOG_METADATA, SHARE_GROUP_STATE, TRANSACTION_STATE, is_internal,
@@ -31,6 +32,7 @@ use millrace_engine::metadata::image_builder::ImageBuilder;
 use millrace_engine::metadata::record::MetadataRecord;
 use millrace_engine::metadata::topics::TopicImage;
 use millrace_engine::shard::tiering::DescribeLog;
+use millrace_engine::topic_config::TopicConfig;
 use millrace_engine::types::{TimestampMs, TopicPartition};
 use millrace_store::StoreError;
 
@@ -129,9 +131,10 @@ impl Saver {
                 .topics
                 .push(SavedTopic { id: topic.id, partitions: topic.partitions.len() as i32 });
             if matches!(&*topic.name, CONSUMER_OFFSETS | SHARE_GROUP_STATE) {
-                coordinators.extend(describe(&*host, topic).await);
+                coordinators.extend(describe(&*host, topic, None).await);
             } else if !is_internal(&topic.name) && &*topic.name != REMOTE_LOG_METADATA {
-                checkpoint.logs.extend(describe(&*host, topic).await);
+                let resumed = resumed_config(&*host, &image, topic);
+                checkpoint.logs.extend(describe(&*host, topic, resumed.as_ref()).await);
             }
         }
         let groups =
@@ -239,15 +242,33 @@ impl Saver {
     }
 }
 
-/// The open logs of a topic that this broker leads.
-async fn describe(host: &dyn Host, topic: &TopicImage) -> Vec<SavedLog> {
+/// The settings of a topic after the suspension of retention, if the saved metadata have that. A restored cluster can then end it.
+fn resumed_config(
+    host: &dyn Host,
+    image: &MetadataImage,
+    topic: &TopicImage,
+) -> Option<TopicConfig> {
+    let own = BrokerOverrides::of(&image.configs, host.node_id());
+    BrokerOverrides { broker: Default::default(), ..own }.suspends_retention().then(|| {
+        let settings = image.configs.get_topic(&topic.name).cloned().unwrap_or_default();
+        TopicConfig::parse_lenient(&settings, &host.topic_defaults()).0
+    })
+}
+
+/// The open logs of a topic that this broker leads. `config` replaces their settings.
+async fn describe(
+    host: &dyn Host,
+    topic: &TopicImage,
+    config: Option<&TopicConfig>,
+) -> Vec<SavedLog> {
     let mut logs = Vec::new();
     for some in topic.partitions.chunks(DESCRIPTIONS_IN_FLIGHT) {
         let calls =
             some.iter().filter(|it| it.leader == host.node_id()).map(|partition| async move {
                 let id = TopicPartition { topic_id: topic.id, partition: partition.index };
                 let log = host.call(host.owner(id), DescribeLog(id)).await.ok()?;
-                let [retention_ms, retention_bytes] = format::retention(&log.config);
+                let [retention_ms, retention_bytes] =
+                    format::retention(config.unwrap_or(&log.config));
                 (log.is_leader && log.version.leader_epoch == partition.leader_epoch).then(|| {
                     SavedLog {
                         topic_id: topic.id,

@@ -43,6 +43,15 @@ pub(super) async fn upload(
     if let Some((last, _)) = segments.find(hole.start - 1, history) {
         producers.load(&tiering.producers_at(log, &last, hole.start).await?);
     }
+    // The records of a transaction that stays open would share the outcome of its producer's next one.
+    let open = producers.iter().filter(|(_, it)| it.transaction_first_offset().is_some()).count();
+    if open as u64 > hole.end.abs_diff(hole.start) {
+        return Err(TieringError::Unavailable(format!(
+            "the lost offsets {hole:?} are too few for the abort markers of the {open} transactions that are open before them \
+             (save the earlier records that you need, and delete the records before {})",
+            hole.end
+        )));
+    }
     let (batches, aborted) = fill(hole.start..end, epoch, &mut producers);
     let new = RemoteSegment {
         id: host.random_id(),

@@ -23,6 +23,7 @@ use crate::shared_task::SharedTask;
 use crate::slots::Slots;
 use crate::{Tiering, TieringError, local_log, ownership};
 use lost_topics::LostTopics;
+pub(crate) use plan::retained_start;
 
 /// The segments of one step. S3 deletes their objects in a single request.
 const BATCH_SEGMENTS: usize = 200;
@@ -77,7 +78,7 @@ impl Expiry {
         let is_searched = plan::hole(log, &segments, start)
             .is_none_or(|hole| catalog::recover(&self.tiering, partition, hole));
         let offset =
-            if is_searched { plan::retained_start(log, &segments, host.wall_ms()) } else { start };
+            if is_searched { retained_start(log, &segments, host.wall_ms()) } else { start };
         let mut raised = None;
         if log.is_tiered && offset > log.settled_start {
             host.call(host.owner(partition), RaiseLogStart { log: log.version, offset }).await?;

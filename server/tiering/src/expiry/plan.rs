@@ -27,7 +27,7 @@ pub(super) fn hole(log: &TieredLog, segments: &Segments, start: Offset) -> Optio
 }
 
 /// The log start after total retention. It never passes records whose fate is unknown.
-pub(super) fn retained_start(log: &TieredLog, segments: &Segments, now_ms: TimestampMs) -> Offset {
+pub(crate) fn retained_start(log: &TieredLog, segments: &Segments, now_ms: TimestampMs) -> Offset {
     let start = start_after_deletions(log, segments);
     if !log.config.cleanup_policy.delete {
         return start;

@@ -74,7 +74,10 @@ fn answer(logs: &mut [TieredLog], call: TieringCall) -> TieringReply {
             offset_index: Bytes::new(),
             time_index: Bytes::new(),
             transaction_index: Bytes::new(),
-            producer_snapshot: producer_snapshot::encode(&[producer(7, Some(3))]).into(),
+            producer_snapshot: producer_snapshot::encode(
+                &[producer(7, Some(3)), producer(8, Some(4))][..=logs[0].has_transactions.into()],
+            )
+            .into(),
             epochs: logs[0].epochs.clone(),
         })),
         TieringCall::ReadSegment(call) => TieringReply::ReadSegment(Ok(batches(
@@ -255,7 +258,8 @@ fn deleted_topic_loses_only_its_recorded_objects() {
     broker.store.memory.objects.borrow_mut().insert(unknown.clone(), Bytes::new());
     broker.host.delete_topic(topic_id);
     broker.host.run(broker.tiering.host.sleep_ms(40_000));
-    assert!(broker.store.memory.objects.borrow().keys().eq(["millrace/owner.json", &unknown]));
+    let left = ["millrace/clusters/cluster/holder.json", "millrace/owner.json", &unknown];
+    assert!(broker.store.memory.objects.borrow().keys().eq(left));
     assert_eq!(broker.tiering.current_stats().catalog_segments, 0);
 }
 
@@ -367,6 +371,19 @@ fn a_filler_aborts_the_transactions_whose_markers_it_replaces() {
         found.unwrap()[0].transaction_first_offset
     });
     assert_eq!(open, [Some(3), None]);
+}
+
+#[test]
+fn a_gap_with_too_few_offsets_for_its_abort_markers_is_not_filled() {
+    for (end, objects) in [(31, 12), (32, 16)] {
+        let broker = Broker::new(1);
+        broker.change(|it| it.has_transactions = true);
+        assert_eq!(broker.after(2), (30, 12));
+        let lost_end = Some(end);
+        broker
+            .change(|it| *it = TieredLog { lost_end, uploaded_end: end, ..log(&[(0, 0)], &[end]) });
+        assert_eq!(broker.after(10).1, objects);
+    }
 }
 
 #[test]

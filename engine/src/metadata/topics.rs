@@ -49,6 +49,8 @@ pub struct PartitionImage {
     pub leader_recovering: bool,
     /// Incremented by each election.
     pub leader_epoch: LeaderEpoch,
+    /// All elections after this epoch are known to have been clean, so the leader has the committed records of this epoch and later ones.
+    pub clean_since_epoch: LeaderEpoch,
     /// Incremented by each change of the partition.
     pub partition_epoch: i32,
 }
@@ -72,6 +74,10 @@ impl PartitionImage {
             leader: record.leader,
             leader_recovering: record.leader_recovery_state != 0,
             leader_epoch: record.leader_epoch,
+            clean_since_epoch: match record.clean_since_epoch {
+                -1 => record.leader_epoch,
+                epoch => epoch,
+            },
             partition_epoch: record.partition_epoch,
         }
     }
@@ -129,6 +135,10 @@ impl PartitionImage {
             last_known_elr: unless_empty(&self.last_known_elr),
             unverified_replicas: self.unverified_replicas.clone(),
             is_leader_rolled_back: self.is_leader_rolled_back,
+            clean_since_epoch: match self.clean_since_epoch {
+                epoch if epoch == self.leader_epoch => -1,
+                epoch => epoch,
+            },
         }
     }
 
@@ -143,6 +153,14 @@ impl PartitionImage {
             if has_ids { self.directories.clone() } else { Vec::new() }
         });
         let names_leader = change.leader != NO_LEADER_CHANGE;
+        let leader_epoch = self.leader_epoch.saturating_add(i32::from(names_leader));
+        let leader_recovering = match change.leader_recovery_state {
+            -1 => self.leader_recovering,
+            state => state != 0,
+        };
+        // Without eligible leader replicas, the last member stays in the ISR, and leads again whatever its disk has lost.
+        let has_returned = self.leader == NO_LEADER && self.isr.contains(&change.leader);
+        let may_be_unclean = change.leader >= 0 && (leader_recovering || has_returned);
         Self {
             index: self.index,
             directories: directories_or_migrating(directories, replicas.len()),
@@ -157,11 +175,9 @@ impl PartitionImage {
             unverified_replicas: change.unverified_replicas,
             is_leader_rolled_back: change.is_leader_rolled_back,
             leader: if names_leader { change.leader } else { self.leader },
-            leader_recovering: match change.leader_recovery_state {
-                -1 => self.leader_recovering,
-                state => state != 0,
-            },
-            leader_epoch: self.leader_epoch.saturating_add(i32::from(names_leader)),
+            leader_recovering,
+            leader_epoch,
+            clean_since_epoch: if may_be_unclean { leader_epoch } else { self.clean_since_epoch },
             partition_epoch: self.partition_epoch.saturating_add(1),
         }
     }

@@ -82,6 +82,7 @@ fn image_in_sync(
         leader,
         leader_epoch: epoch,
         partition_epoch: epoch,
+        clean_since_epoch: 0,
         directories: vec![Uuid(9), Uuid(10)],
         ..record::Partition::default()
     };
@@ -432,6 +433,21 @@ fn replicas_are_identical_after_crashes_and_changes_of_the_leader() {
 /// A node that follows node 2 in epoch 5.
 fn follower() -> Node {
     Node::start(1, Sim::new(7), Leadership { leader: 2, epoch: 5 })
+}
+
+#[test]
+fn leader_epochs_are_written_when_a_full_disk_has_space_again() {
+    let mut node = follower();
+    for _ in 0..3 {
+        let name = "leader-epoch-checkpoint".to_owned();
+        node.sim.add_fault(FaultRule::Next(OpKind::Open, name, Fault::NoSpace));
+    }
+    node.apply(Leadership { leader: 1, epoch: 6 });
+    node.sim.run_until(node.sim.now().plus_ms(10_000));
+    assert_eq!(node.sim.triggered_faults().len(), 3);
+    let (env, path) = (node.sim.env(0), Path::new(DIR).join("orders-0/leader-epoch-checkpoint"));
+    let text = node.sim.run(async move { env.read_file(&path, 100).await }).unwrap().unwrap();
+    assert_eq!(text, b"0\n1\n6 0\n");
 }
 
 #[test]

@@ -40,6 +40,8 @@ message! {
         unverified_replicas: Vec<NodeId> [.., tag 10000],
         /// An addition: whether the last leader has returned from a snapshot of its disk.
         is_leader_rolled_back: bool [.., tag 10001],
+        /// An addition to Kafka's record, for snapshots: all elections after this leader epoch were clean. -1 stands for `leader_epoch`.
+        clean_since_epoch: i32 [.., tag 10002] = -1,
     }
 
     /// Changes a partition. Fields that are null do not change.

@@ -4,6 +4,7 @@
 use crate::log::quarantine_note::QuarantineNote;
 use crate::metadata::delta::{MetadataDelta, PartitionOfTopic};
 use crate::metadata::image::Provenance;
+use crate::metadata::topics::PartitionImage;
 use crate::partition::append::Clock;
 use crate::partition::{AppendError, Partition};
 use crate::shard::call::{ApplyMetadata, ReplyTo};
@@ -25,9 +26,9 @@ pub(in crate::shard) enum Evidence {
 /// Directories of removed partitions whose jobs are running.
 #[derive(Debug, Default)]
 pub struct DirectoryRemovals {
-    /// The number of those that have not been renamed yet.
+    /// The number of those that are neither renamed nor overdue.
     running: usize,
-    /// Callers that wait until the names can be used again.
+    /// Callers that wait for them.
     waiters: Vec<ReplyTo<ApplyMetadata>>,
     /// Quarantined partitions that still need the write-ahead log.
     quarantining: Vec<TopicPartition>,
@@ -40,23 +41,30 @@ impl DirectoryRemovals {
 }
 
 /// Whether a truncation that a leader causes may remove the last copy of acknowledged records, although no operator has accepted that.
-pub(super) fn may_lose_records<W>(partition: &Partition<W>, truncation: &Truncation) -> bool {
+pub(super) fn may_lose_records<W>(
+    partition: &Partition<W>,
+    image: &PartitionImage,
+    truncation: &Truncation,
+) -> bool {
     let end = truncation.end_offset;
     // A restart follows the log start offset of the leader, or its remote segments.
     if truncation.is_restart || end >= partition.offsets.log_end() || partition.bytes() == 0 {
         return false;
     }
-    // After a recovery of the quorum, the election proves nothing, and the high watermark of a follower lags.
+    // After a recovery of the quorum, the election proves nothing.
     let epochs = &partition.epochs;
     let first = epochs.epoch_of(end.max(partition.offsets.log_start()));
     let has_jumped = first.is_some_and(|epoch| {
         partition.leader_epoch.saturating_sub(epoch) > Provenance::RECOVERY_EPOCH_MARGIN / 2
     });
     let has_gone_back = epochs.latest().is_some_and(|it| it.epoch > partition.leader_epoch);
-    let is_committed = end < partition.offsets.high_watermark();
+    // The high watermark of a follower lags, so only clean elections since the records were written show that they were not committed.
+    let clean_epochs = image.clean_since_epoch..partition.leader_epoch;
+    let may_be_committed =
+        end < partition.offsets.high_watermark() || !clean_epochs.contains(&first.unwrap_or(0));
     has_jumped
         || has_gone_back
-        || (is_committed && !partition.config.unclean_leader_election_enable)
+        || (may_be_committed && !partition.config.unclean_leader_election_enable)
 }
 
 /// Makes retention and compaction keep all records. Those that are uploaded still leave the disk.
@@ -190,7 +198,7 @@ impl Shard {
         self.reply_if_image_applied(effects);
     }
 
-    /// Replies when the directories that an update has removed are renamed, so that topics of the same name can be created.
+    /// Replies when the directories that an update has removed are renamed, or their disk takes too long for that.
     pub(super) fn reply_when_applied(
         &mut self,
         reply_to: ReplyTo<ApplyMetadata>,

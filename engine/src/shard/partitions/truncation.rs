@@ -91,7 +91,7 @@ impl Shard {
         let Some(image) = self.image.topics.partition(id).cloned() else { return };
         let Some(PartitionState::Open(mut partition)) = self.partitions.remove(&id) else { return };
         // A caller that waits for a reply has asked for the loss.
-        if reply.is_none() && may_lose_records(&partition, &truncation) {
+        if reply.is_none() && may_lose_records(&partition, &image, &truncation) {
             truncation.quarantines_until = Some(partition.offsets.log_end());
         }
         if partition.has_remote_part()

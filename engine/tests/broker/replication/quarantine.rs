@@ -48,6 +48,47 @@ fn truncation_quarantines_records_that_may_have_been_acknowledged() {
 }
 
 #[test]
+fn only_clean_elections_let_a_follower_drop_records_above_its_high_watermark() {
+    // The new leader, its in-sync replicas, and `leader_recovery_state`.
+    type Change = (NodeId, &'static [NodeId], i8);
+    let cases: [(&str, &[Change], bool); 6] = [
+        ("clean", &[(3, &[2, 3], -1), (2, &[2], -1)], false),
+        ("eligible", &[(-1, &[], -1), (2, &[2], -1)], false),
+        ("unclean", &[(-1, &[], -1), (2, &[2], 1)], true),
+        ("unclean, then clean", &[(3, &[3], 1), (-2, &[2, 3], 0), (2, &[2], -1)], true),
+        ("the last member of the ISR returns", &[(-1, &[2], -1), (2, &[2], -1)], true),
+        ("the leader has lost its own records", &[], true),
+    ];
+    for (what, changes, is_kept) in cases {
+        // Kafka's controllers write snapshots without the field.
+        for is_from_kafka in [false, true] {
+            let (node, log) = follower_with_records(0, 5);
+            let first = (**node.image.topics.partition(PARTITION).unwrap()).clone();
+            let last = changes.iter().fold(first, |old, &(leader, isr, leader_recovery_state)| {
+                let (isr, rest) = (Some(isr.to_vec()), Default::default());
+                old.with_change(record::PartitionChange {
+                    leader,
+                    isr,
+                    leader_recovery_state,
+                    ..rest
+                })
+            });
+            let mut snapshot = last.to_record(PARTITION.topic_id);
+            if is_from_kafka {
+                snapshot.clean_since_epoch = -1;
+            }
+            let mut builder = ImageBuilder::new(&node.image);
+            builder.apply(snapshot.into()).unwrap();
+            let image = builder.finish(Provenance { offset: 9, epoch: 1, timestamp_ms: 0 }).image;
+            node.sim.power_cut();
+            let node = Node::start_with(node.id, node.sim, image);
+            assert_eq!(node.replicate(last.leader_epoch, diverging()).unwrap().offset, CUT);
+            assert_eq!(has_removed_records(&node, &log), is_kept || is_from_kafka, "{what}");
+        }
+    }
+}
+
+#[test]
 fn committed_records_are_in_the_log_or_quarantined_after_a_crash_at_any_step() {
     for steps in (0..).step_by(7) {
         let (node, log) = follower_with_records(Offset::MAX, 6);

@@ -118,7 +118,12 @@ impl<E: Env> ReplicaRepair<E> {
         drop(self.client.call(shard, finish));
         let partition = corrupt.dir.file_name().unwrap_or_default().to_string_lossy();
         match result {
-            Ok(_) => tracing::info!(%partition, segment, "repaired a segment from other replicas"),
+            Ok(_) if repair.is_intact() => {
+                tracing::info!(%partition, segment, "repaired a segment from other replicas");
+            }
+            Ok(_) => {
+                tracing::info!(%partition, segment, "copied some of the corrupt records of a segment from other replicas")
+            }
             Err(Abort::Cancelled) => {}
             Err(Abort::Failed(error)) => {
                 self.was_costly |= repair.has_written();

@@ -25,6 +25,8 @@ pub(super) struct SegmentRules<'a> {
     pub gaps_end: Offset,
     /// Whether a copy must have a record for every offset nevertheless. A missing one may be a tombstone that this log still needs.
     pub may_lack_tombstones: bool,
+    /// The log start offset. Other replicas do not return earlier records.
+    pub log_start: Offset,
     /// The base offset of the next segment.
     pub end_offset: Offset,
 }
@@ -81,7 +83,8 @@ impl SegmentRules<'_> {
             }
         });
         let records: i64 = copied.headers.iter().map(|it| i64::from(it.record_count)).sum();
-        if self.may_lack_tombstones && records < copied.next_offset - wanted.start {
+        let needed = copied.next_offset - wanted.start.max(self.log_start);
+        if self.may_lack_tombstones && records < needed {
             return Err(
                 "it has compacted these offsets, and may have dropped tombstones".to_owned()
             );
@@ -140,6 +143,7 @@ mod tests {
                 epochs: &epochs,
                 gaps_end,
                 may_lack_tombstones: false,
+                log_start: 0,
                 end_offset: 20,
             };
             rules.verify(records, &(5..7)).map(|it| (it.headers.len(), it.next_offset)).ok()
@@ -155,6 +159,7 @@ mod tests {
             epochs: &epochs,
             gaps_end: Offset::MAX,
             may_lack_tombstones: true,
+            log_start: 0,
             end_offset: 20,
         };
         assert!(rules.verify(&intact, &(5..7)).is_ok());

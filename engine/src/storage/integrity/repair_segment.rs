@@ -15,6 +15,7 @@ use super::copied_batches::{Batches, SegmentRules, scanner};
 use super::corrupt_ranges::CorruptSegment;
 use super::verify_segment::SuspectSegment;
 use crate::io::Env;
+use crate::log::corruption::CorruptRange;
 use crate::log::file_names::{FileKind, LogFileName};
 use crate::log::scan::StopReason;
 use crate::log::transaction_index::AbortedTransaction;
@@ -57,8 +58,14 @@ pub(crate) struct SegmentRepair<E: Env> {
     _running: RunningJobGuard,
 }
 
-/// A range of the file that is replaced, and the offsets that it should have.
-type Hole = (Range<u64>, Range<Offset>);
+/// A range of the file that is replaced.
+struct Hole {
+    positions: Range<u64>,
+    /// The offsets that it should have.
+    offsets: Range<Offset>,
+    /// Whether no other replica has all its records, so that its bytes stay.
+    stays: bool,
+}
 
 /// The new segment while it is written.
 struct Output<'a, E: Env> {
@@ -66,6 +73,16 @@ struct Output<'a, E: Env> {
     next_offset: Offset,
     producers: ProducerStates,
     aborted: Vec<AbortedTransaction>,
+    /// The holes that stay, at their new positions.
+    corrupt: Vec<CorruptRange>,
+}
+
+/// The complete files of the new segment.
+struct Written {
+    new: NewSegment,
+    /// Whether later transactions have to be recovered again.
+    needs_recovery: bool,
+    corrupt: Vec<CorruptRange>,
 }
 
 impl<E: Env> Storage<E> {
@@ -102,6 +119,11 @@ impl<E: Env> SegmentRepair<E> {
     pub(crate) fn is_needed(&self, plan: &RepairPlan) -> bool {
         let ranges = self.storage.0.corrupt_ranges.of_segment(&self.dir, self.base_offset);
         ranges.last().map_or(plan.segment.next_offset, |last| last.next_offset) > plan.log_start
+    }
+
+    /// Whether the segment has no known corrupt range.
+    pub(crate) fn is_intact(&self) -> bool {
+        self.storage.0.corrupt_ranges.first_in(&self.dir, self.base_offset).is_none()
     }
 
     /// Whether the partition is still open as it was when the repair began.
@@ -151,59 +173,94 @@ impl<E: Env> SegmentRepair<E> {
         let turn = self.wait(dir.segment_deletions.acquire()).await?;
         let metadata = load_metadata(storage, dir).await?;
         drop(turn);
-        let gaps_end = metadata.gaps_end.unwrap_or(0);
+        let (holes, log_start) = (self.find_holes(plan).await?, plan.log_start);
+        // Deleted records cannot be copied, and leave a gap.
+        let deleted_end = holes.iter().any(|it| it.offsets.start < log_start).then_some(log_start);
+        let gaps_end = metadata.gaps_end.max(deleted_end).unwrap_or(0);
         let gaps_end = if metadata.is_compacted { Offset::MAX } else { gaps_end };
         let end_offset = plan.segment.next_offset;
         let may_lack_tombstones = metadata.is_compacted && plan.may_lack_tombstones;
-        let rules =
-            SegmentRules { epochs: &plan.epochs, gaps_end, may_lack_tombstones, end_offset };
+        let rules = SegmentRules {
+            epochs: &plan.epochs,
+            gaps_end,
+            may_lack_tombstones,
+            log_start,
+            end_offset,
+        };
         let prepared = async {
-            let (new, needs_recovery) = self.write(plan, &rules, sources).await?;
+            let holes = self.probe(&rules, sources, holes).await?;
+            let written = self.write(plan, &rules, sources, holes).await?;
             let turn = self.wait(dir.segment_deletions.acquire()).await?;
             self.check_cancelled()?;
-            if needs_recovery {
+            if written.needs_recovery {
                 self.void_later_state().await?;
             }
-            Ok::<_, Abort>((new, needs_recovery, load_metadata(storage, dir).await?, turn))
+            Ok::<_, Abort>((written, load_metadata(storage, dir).await?, turn))
         };
         let prepared = prepared.await;
         if prepared.is_err() {
             remove_cleaned_files(storage, dir, self.base_offset).await;
         }
-        let (new, needs_recovery, metadata, _turn) = prepared?;
+        let (Written { new, needs_recovery, corrupt }, mut metadata, _turn) = prepared?;
+        metadata.gaps_end = metadata.gaps_end.max(deleted_end);
         let segment = new.segment;
         replace_segments(storage, dir, metadata, &[plan.segment], new).await?;
+        storage.0.corrupt_ranges.add(dir, self.base_offset, corrupt);
         Ok(RepairedSegment { segment, needs_recovery })
     }
 
     /// What has to be copied, in order.
     async fn find_holes(&self, plan: &RepairPlan) -> Result<Vec<Hole>, Abort> {
         let (storage, dir, segment) = (&self.storage, &self.dir, &plan.segment);
+        let hole = |positions, offsets| Hole { positions, offsets, stays: false };
         if storage.0.open_files.segment(dir, self.base_offset).await?.is_none() {
-            return Ok(vec![(0..segment.bytes, segment.base_offset..segment.next_offset)]);
+            return Ok(vec![hole(0..segment.bytes, segment.base_offset..segment.next_offset)]);
         }
         let ranges = storage.0.corrupt_ranges.of_segment(dir, self.base_offset);
         let holes = ranges.iter().map(|range| match range.next_offset < segment.next_offset {
-            true => (range.position..range.end_position, range.first_offset..range.next_offset),
+            true => hole(range.position..range.end_position, range.first_offset..range.next_offset),
             // The segment may have grown since.
-            false => (range.position..segment.bytes, range.first_offset..segment.next_offset),
+            false => hole(range.position..segment.bytes, range.first_offset..segment.next_offset),
         });
         Ok(holes.collect())
     }
 
-    /// Writes the files of the new segment. Also returns whether later transactions have to be recovered again.
+    /// Finds the holes that no replica can fill. Fails if that is all of them, because such an attempt should not write a whole segment.
+    async fn probe(
+        &self,
+        rules: &SegmentRules<'_>,
+        sources: &mut Sources<impl AsyncFn(NodeId, Offset) -> Result<Bytes, String>>,
+        mut holes: Vec<Hole>,
+    ) -> Result<Vec<Hole>, Abort> {
+        let is_needed = |hole: &Hole| hole.offsets.end > hole.offsets.start.max(rules.log_start);
+        let needed = holes.iter().filter(|hole| is_needed(hole)).count();
+        let (mut failure, mut failures) = (None, 0);
+        for hole in holes.iter_mut().filter(|hole| is_needed(hole)) {
+            let mut rest = hole.offsets.clone();
+            while !rest.is_empty() && !hole.stays {
+                match self.fetch(rules, sources, &rest).await {
+                    // A single hole may be a whole segment, which is not worth fetching twice.
+                    Ok(_) if needed == 1 => break,
+                    Ok(copied) => rest.start = copied.next_offset,
+                    Err(Abort::Cancelled) => return Err(Abort::Cancelled),
+                    Err(failed) => (hole.stays, failure) = (true, failure.or(Some(failed))),
+                }
+            }
+            failures += usize::from(hole.stays);
+        }
+        failure.filter(|_| failures == needed).map_or(Ok(holes), Err)
+    }
+
+    /// Writes the files of the new segment.
     async fn write(
         &self,
         plan: &RepairPlan,
         rules: &SegmentRules<'_>,
         sources: &mut Sources<impl AsyncFn(NodeId, Offset) -> Result<Bytes, String>>,
-    ) -> Result<(NewSegment, bool), Abort> {
+        holes: Vec<Hole>,
+    ) -> Result<Written, Abort> {
         let (storage, dir, base) = (&self.storage, &self.dir, self.base_offset);
-        let holes = self.find_holes(plan).await?;
-        // An attempt that cannot succeed should not write a whole segment first.
-        for (_, offsets) in holes.iter().filter(|(_, offsets)| !offsets.is_empty()) {
-            self.fetch(rules, sources, offsets).await?;
-        }
+        let lacks_batches = holes.iter().any(|it| it.stays || it.offsets.start < rules.log_start);
         self.has_written.set(true);
         let before = (plan.earlier.as_slice(), base);
         let mut output = Output {
@@ -211,12 +268,17 @@ impl<E: Env> SegmentRepair<E> {
             writer: CleanedSegmentWriter::create(storage, dir, base, plan.index_rules).await?,
             next_offset: base,
             aborted: Vec::new(),
+            corrupt: Vec::new(),
         };
         let (mut position, mut has_transactions) = (0, false);
-        for (positions, offsets) in holes {
+        for Hole { positions, offsets, stays } in holes {
             self.keep(plan, rules, position..positions.start, &mut output).await?;
+            if stays {
+                let positions = position.max(positions.start)..positions.end;
+                self.keep_corrupt(positions, offsets.end, &mut output).await?;
+            }
             position = position.max(positions.end);
-            while output.next_offset < offsets.end {
+            while output.next_offset.max(rules.log_start) < offsets.end {
                 let copied = self.fetch(rules, sources, &(output.next_offset..offsets.end)).await?;
                 has_transactions |= copied.headers.iter().any(|header| header.is_transactional());
                 self.append(&mut output, &copied).await?;
@@ -237,7 +299,11 @@ impl<E: Env> SegmentRepair<E> {
                 self.failure("the log is compacted, and its later transactions are in doubt")
             );
         }
-        Ok((self.finish(output, rules.end_offset).await?, needs_recovery))
+        if needs_recovery && lacks_batches {
+            return Err(self.failure("a part stays missing, and later transactions are in doubt"));
+        }
+        let corrupt = std::mem::take(&mut output.corrupt);
+        Ok(Written { new: self.finish(output, rules.end_offset).await?, needs_recovery, corrupt })
     }
 
     /// The first batches of `wanted`, from any replica that has them.
@@ -247,9 +313,10 @@ impl<E: Env> SegmentRepair<E> {
         sources: &mut Sources<impl AsyncFn(NodeId, Offset) -> Result<Bytes, String>>,
         wanted: &Range<Offset>,
     ) -> Result<Batches, Abort> {
-        let mut reasons = vec![format!("no other replica has offset {}", wanted.start)];
+        let offset = wanted.start.max(rules.log_start);
+        let mut reasons = vec![format!("no other replica has offset {offset}")];
         for (index, broker) in sources.brokers.clone().into_iter().enumerate() {
-            let records = self.wait((sources.fetch)(broker, wanted.start)).await?;
+            let records = self.wait((sources.fetch)(broker, offset)).await?;
             match records.and_then(|records| rules.verify(&records, wanted)) {
                 Ok(copied) => {
                     sources.brokers.rotate_left(index);
@@ -297,6 +364,35 @@ impl<E: Env> SegmentRepair<E> {
         let suspect = SuspectSegment { base_offset, content_end, end_offset, is_sealed: true };
         self.storage.verify_segment(dir, suspect).await?;
         Err(self.failure(format!("more of it is corrupt: {reason}")))
+    }
+
+    /// Takes over a corrupt range of the old file as it is. The log continues at `next_offset` after it.
+    async fn keep_corrupt(
+        &self,
+        mut positions: Range<u64>,
+        next_offset: Offset,
+        output: &mut Output<'_, E>,
+    ) -> Result<(), Abort> {
+        let (position, first_offset) = (output.writer.bytes(), output.next_offset);
+        let reason = format!("no other replica has offset {first_offset}");
+        // Without a commit marker, the next abort of its producer would seem to cover these records.
+        if !open_transactions(&output.producers.snapshot()).is_empty() {
+            return Err(self.failure(format!("{reason}, where a transaction may end")));
+        }
+        let file = self.storage.0.open_files.segment(&self.dir, self.base_offset).await?;
+        let file = file.ok_or_else(|| self.failure("the file is missing"))?;
+        let path = log_path(&self.dir, self.base_offset);
+        while !positions.is_empty() {
+            self.check_cancelled()?;
+            let chunk = read_chunk(&file, &path, positions.start, positions.end).await?;
+            positions.start += chunk.len() as u64;
+            output.writer.append(&[], &chunk).await?;
+        }
+        let end_position = output.writer.bytes();
+        let range = CorruptRange { position, end_position, first_offset, next_offset, reason };
+        output.corrupt.push(range);
+        output.next_offset = next_offset;
+        Ok(())
     }
 
     async fn append(&self, output: &mut Output<'_, E>, batches: &Batches) -> Result<(), Abort> {

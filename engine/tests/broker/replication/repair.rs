@@ -1,6 +1,6 @@
 //! A replica repairs corrupt and missing records from another one.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
 use std::rc::Rc;
 
@@ -21,7 +21,12 @@ const ABORTED: Offset = 6;
 const MARKER: Offset = 10;
 
 /// The log of the other replica. Like Kafka, it returns what its disk has.
-struct Other(RefCell<Vec<Bytes>>);
+struct Other {
+    log: RefCell<Vec<Bytes>>,
+    log_start: Cell<Offset>,
+    /// The offset of each fetch.
+    fetched: RefCell<Vec<Offset>>,
+}
 
 impl RecordSource for Other {
     fn fetch(
@@ -31,8 +36,12 @@ impl RecordSource for Other {
         _: TopicPartition,
         offset: Offset,
     ) -> BoxedLocal<Result<Bytes, String>> {
+        self.fetched.borrow_mut().push(offset);
+        if offset < self.log_start.get() {
+            return Box::pin(async { Err("OFFSET_OUT_OF_RANGE".to_owned()) });
+        }
         let batches: Vec<_> =
-            self.0.borrow().iter().skip(offset as usize).take(2).cloned().collect();
+            self.log.borrow().iter().skip(offset as usize).take(2).cloned().collect();
         Box::pin(async move { Ok(batches.concat().into()) })
     }
 }
@@ -58,6 +67,14 @@ fn log() -> Vec<Bytes> {
     (0..BATCHES).map(batch).collect()
 }
 
+fn log_with_corrupt(offset: usize) -> Vec<Bytes> {
+    let mut log = log();
+    let mut batch = log[offset].to_vec();
+    batch[100] ^= 1;
+    log[offset] = batch.into();
+    log
+}
+
 fn segment_path(base_offset: Offset) -> PathBuf {
     format!("{DIR}/orders-0/{base_offset:020}.log").into()
 }
@@ -70,16 +87,22 @@ fn pass(node: &Node, ms: u64) {
 enum Damage {
     /// A bit of the second batch in the segment with this base offset.
     Flip(Offset),
+    /// A bit in each of two batches of the first segment.
+    FlipTwo([usize; 2]),
     Remove(Offset),
 }
 
 /// A node that has had the whole log, and has restarted with this damage.
 fn damaged(seed: u64, damage: Damage) -> Node {
+    damaged_with_start(seed, damage, 0)
+}
+
+fn damaged_with_start(seed: u64, damage: Damage, log_start: Offset) -> Node {
     let node = Node::start(1, Sim::new(seed), FOLLOWING);
     for (offset, batch) in (0..).zip(log()) {
         node.replicate(0, records(offset, batch, 0)).unwrap();
     }
-    node.replicate(0, records(BATCHES, Bytes::new(), 0)).unwrap();
+    node.replicate(0, records(BATCHES, Bytes::new(), log_start)).unwrap();
     pass(&node, 200_000);
     let Node { sim, .. } = node;
     sim.kill();
@@ -89,12 +112,14 @@ fn damaged(seed: u64, damage: Damage) -> Node {
         for (_, _, path) in list_wal_files(&env, Path::new(DIR)).await.unwrap() {
             env.remove_file(&path).await.unwrap();
         }
+        let flip = async |segment, batches: &[usize]| {
+            let mut bytes = env.read_file(&segment_path(segment), usize::MAX).await.unwrap();
+            batches.iter().for_each(|index| bytes[1_000 + 5_000 * index] ^= 1);
+            env.write_file_atomically(&segment_path(segment), bytes.into()).await.unwrap();
+        };
         match damage {
-            Damage::Flip(segment) => {
-                let mut bytes = env.read_file(&segment_path(segment), usize::MAX).await.unwrap();
-                bytes[6_000] ^= 1;
-                env.write_file_atomically(&segment_path(segment), bytes.into()).await.unwrap();
-            }
+            Damage::Flip(segment) => flip(segment, &[1]).await,
+            Damage::FlipTwo(batches) => flip(0, &batches).await,
             Damage::Remove(segment) => env.remove_file(&segment_path(segment)).await.unwrap(),
         }
         env.sync_dir(segment_path(0).parent().unwrap()).await.unwrap();
@@ -110,6 +135,9 @@ fn unreadable(node: &Node) -> Vec<Offset> {
         |(offset, batch): &(Offset, Bytes)| match read(node, *offset, Isolation::Uncommitted) {
             Ok((records, _)) => {
                 assert!(records.starts_with(batch), "offset {offset}");
+                false
+            }
+            Err(ReadError::OutOfRange { log_start_offset, .. }) if *offset < log_start_offset => {
                 false
             }
             Err(error) => {
@@ -142,7 +170,8 @@ fn read(
 }
 
 fn connect(node: &Node, log: Vec<Bytes>) -> Rc<Other> {
-    let other = Rc::new(Other(RefCell::new(log)));
+    let other =
+        Rc::new(Other { log: log.into(), log_start: 0.into(), fetched: RefCell::default() });
     node.client.set_record_source(Rc::clone(&other) as Rc<dyn RecordSource>);
     other
 }
@@ -196,18 +225,11 @@ fn the_active_segment_is_rolled_for_its_repair() {
 #[test]
 fn a_replica_keeps_its_records_until_another_has_the_corrupt_ones() {
     let node = damaged(1, Damage::Flip(0));
-    let corrupt = |offset: usize| {
-        let mut log = log();
-        let mut batch = log[offset].to_vec();
-        batch[100] ^= 1;
-        log[offset] = batch.into();
-        log
-    };
-    let other = connect(&node, corrupt(1));
+    let other = connect(&node, log_with_corrupt(1));
     assert_eq!(unreadable(&node), [1]);
     pass(&node, 10_000);
     assert_eq!(unreadable(&node), [1], "both are corrupt in the same place");
-    other.0.replace(corrupt(2));
+    other.log.replace(log_with_corrupt(2));
     pass(&node, 60_000);
     expect_intact(&node, "they are corrupt in different places");
 }
@@ -224,4 +246,51 @@ fn a_repair_without_space_waits_and_does_not_report_a_full_disk() {
     assert_eq!(unreadable(&node), [1], "the next attempt would fill the disk again");
     pass(&node, 60_000);
     expect_intact(&node, "there is space");
+}
+
+#[test]
+fn corrupt_records_before_the_log_start_are_left_out() {
+    // The first range ends before the log start, or spans it.
+    for (batches, log_start) in [([0, 3], 2), ([1, 3], 2), ([1, 2], 2), ([2, 3], 3)] {
+        let what = format!("{batches:?}");
+        let node = damaged_with_start(1, Damage::FlipTwo(batches), log_start);
+        assert_eq!(unreadable(&node), [batches[1] as Offset], "{what}");
+        connect(&node, log()).log_start.set(log_start);
+        pass(&node, 2_000);
+        expect_intact(&node, &what);
+        expect_intact(&node.crash(true, LEADING), &what);
+    }
+}
+
+#[test]
+fn a_range_that_no_replica_has_does_not_keep_the_others_corrupt() {
+    for lost in [1, 3] {
+        let node = damaged(1, Damage::FlipTwo([1, 3]));
+        assert_eq!(unreadable(&node), [1, 3]);
+        connect(&node, log_with_corrupt(lost));
+        pass(&node, 2_000);
+        assert_eq!(node.call(GetStats).corrupt_ranges, 1);
+        assert_eq!(unreadable(&node), [lost as Offset]);
+        let node = node.crash(true, LEADING);
+        assert_eq!(unreadable(&node), [lost as Offset]);
+        connect(&node, log());
+        pass(&node, 2_000);
+        expect_intact(&node, "another replica has the rest");
+    }
+}
+
+#[test]
+fn attempts_that_write_a_segment_in_vain_slow_down_to_one_an_hour() {
+    const HOUR_MS: u64 = 3_600_000;
+    // Only in the second case does an attempt get far enough to write. Each fetches the corrupt offset once.
+    for (corrupt, settled_ms, period_ms) in [(4, 120_000, 60_000), (7, HOUR_MS * 5 / 4, HOUR_MS)] {
+        let node = damaged(1, Damage::Remove(4));
+        assert_eq!(unreadable(&node), [4, 5, 6, 7]);
+        let other = connect(&node, log_with_corrupt(corrupt));
+        pass(&node, settled_ms);
+        other.fetched.take();
+        pass(&node, 2 * period_ms);
+        let attempts = other.fetched.take().into_iter().filter(|it| *it == corrupt as Offset);
+        assert_eq!(attempts.count(), 2, "offset {corrupt}");
+    }
 }

@@ -139,6 +139,7 @@ impl<E: Env> Driver<E> {
         {
             self.storage.void_wal_files(&files, sequence).await;
         }
+        self.client.signals().activity.set_awaited_jobs(self.client.shard(), None);
         ShardShutdown {
             shard: self.client.shard(),
             is_clean: self.shard.is_clean(),
@@ -404,7 +405,9 @@ impl<E: Env> Driver<E> {
         loop {
             let was_done = is_done();
             let has_more = self.run_iteration();
-            if was_done && self.storage.running_jobs() == 0 && !self.shard.is_busy() {
+            let jobs = self.storage.running_jobs();
+            self.client.signals().activity.set_awaited_jobs(self.client.shard(), Some(jobs));
+            if was_done && jobs == 0 && !self.shard.is_busy() {
                 return;
             }
             if has_more {

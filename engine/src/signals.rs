@@ -143,6 +143,9 @@ pub struct Activity {
 struct ShardActivity {
     is_writing_wal: AtomicBool,
     has_stopped: AtomicBool,
+    /// The storage jobs that its shutdown waits for.
+    awaited_jobs: AtomicUsize,
+    is_closed: AtomicBool,
 }
 
 impl Activity {
@@ -161,6 +164,21 @@ impl Activity {
         self.shards
             .get(usize::from(shard))
             .is_some_and(|it| it.is_writing_wal.load(Ordering::SeqCst))
+    }
+
+    /// Publishes how many jobs the shutdown of a shard waits for. `None` means that it has closed its files.
+    pub(crate) fn set_awaited_jobs(&self, shard: ShardId, jobs: Option<usize>) {
+        if let Some(own) = self.shards.get(usize::from(shard)) {
+            own.awaited_jobs.store(jobs.unwrap_or(0), Ordering::Relaxed);
+            own.is_closed.store(jobs.is_none(), Ordering::Relaxed);
+        }
+    }
+
+    /// The shards that have not closed their files, each with the number of jobs that its shutdown waits for.
+    pub fn open_shards(&self) -> impl Iterator<Item = (usize, usize)> {
+        let shards = self.shards.iter().enumerate();
+        let open = shards.filter(|(_, it)| !it.is_closed.load(Ordering::Relaxed));
+        open.map(|(shard, it)| (shard, it.awaited_jobs.load(Ordering::Relaxed)))
     }
 
     /// A shard sends no more messages.

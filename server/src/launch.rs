@@ -14,6 +14,7 @@ mod released;
 #[cfg(test)]
 mod settings_tests;
 mod shard_server;
+mod shutdown_deadline;
 mod termination;
 mod token_keys;
 mod zookeeper;

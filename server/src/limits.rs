@@ -247,6 +247,15 @@ pub const ASSIGNED_REPLICAS_MAX: usize = 2_250;
 /// How long a shutdown waits until other brokers lead the partitions of this one, as in Kafka. Seconds.
 pub const CONTROLLED_SHUTDOWN_TIMEOUT_S: u64 = 300;
 
+/// After how long without progress a shutdown logs what it waits for. Seconds.
+pub const SHUTDOWN_STALL_NOTICE_S: u64 = 10;
+
+/// After how long without progress the process ends without completing its shutdown. Seconds.
+pub const SHUTDOWN_STALL_S_MAX: u64 = 30;
+
+/// The same for a step of the shutdown that does progress. Seconds.
+pub const SHUTDOWN_STEP_S_MAX: u64 = 600;
+
 /// The largest request with which a controller replicates its log. Its listeners accept this size whatever `socket.request.max.bytes` is.
 pub const QUORUM_REQUEST_BYTES_MAX: usize = 16 << 20;
 

@@ -13,6 +13,7 @@ use millrace_store::StoreClient;
 use sd_notify::NotifyState;
 
 use super::controller_thread::ControllerThread;
+use super::shutdown_deadline::Step;
 use super::termination::TerminationSignals;
 use super::{
     Addresses, ControllerTemplate, LaunchError, Resources, ServerTemplate, engine_error,
@@ -118,7 +119,9 @@ pub(super) fn serve(
         supervisor::notify(&[NotifyState::Stopping]);
         Ok(())
     };
+    termination.begin(Step::Controller);
     let stopped = thread.map_or(Ok(()), ControllerThread::stop);
+    termination.begin(Step::Running);
     drop(admin);
     repeated.end_interval();
     counters.iter().for_each(|counters| counters.log());
@@ -182,12 +185,15 @@ impl Node<'_> {
         }
         supervisor::notify(&[NotifyState::Stopping]);
         self.admin_state.stop_console();
+        let log_dirs = self.config.log_dirs.clone();
+        self.termination.begin(Step::Shards(Box::new(signals.clone()), log_dirs));
         signals.shutdown.start();
         engine.join();
         if has_failed { Err(LaunchError::Stopped) } else { listening }
     }
 
     fn notify_ready(&self) {
+        self.termination.begin(Step::Running);
         supervisor::notify(&[NotifyState::Ready]);
         if self.cli.container {
             ready_lines::print(self.config.node_id);
@@ -199,6 +205,7 @@ impl Node<'_> {
         tracing::info!(
             "moving the leadership of partitions to other brokers (controlled.shutdown.enable=true)"
         );
+        self.termination.begin(Step::HandOver);
         shutdown.request();
         let mut without_quorum_ms = 0;
         for _ in 0..CONTROLLED_SHUTDOWN_TIMEOUT_S * 1000 / QUORUM_CHECK_INTERVAL_MS {

@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, channel};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 use std::{io, thread};
 
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 use signal_hook::iterator::Signals;
+
+use super::shutdown_deadline::{Deadline, Step, Verdict};
 
 /// Signals within this time after the first one are duplicates of it. Wrappers such as `timeout` forward a signal that the broker
 /// also receives as a member of their process group, and the kernel does not deliver pending signals in the order of their arrival.
@@ -22,11 +24,12 @@ const INTERRUPTED_STATUS: i32 = 128 + SIGINT;
 pub(super) struct TerminationSignals {
     is_received: Arc<AtomicBool>,
     name: Receiver<&'static str>,
+    steps: Sender<Step>,
 }
 
 impl TerminationSignals {
     /// Installs the handlers. The first signal ends [`Self::wait`]. After [`DUPLICATE_WINDOW`], SIGINT ends the process immediately.
-    /// SIGTERM never does.
+    /// SIGTERM never does, but the process ends if its shutdown stalls.
     pub(super) fn install() -> io::Result<Self> {
         let mut signals = Signals::new([SIGINT, SIGTERM])?;
         let can_force_exit = Arc::new(AtomicBool::new(false));
@@ -37,19 +40,29 @@ impl TerminationSignals {
         )?;
         let (sender, name) = channel();
         let is_received = Arc::new(AtomicBool::new(false));
-        let termination = Self { is_received: Arc::clone(&is_received), name };
+        let (steps, begun_steps) = channel();
+        let termination = Self { is_received: Arc::clone(&is_received), name, steps };
         // The main thread cannot do this, because it may be waiting for a stuck shard.
         thread::Builder::new().name("signals".into()).spawn(move || {
             let is_interrupt = signals.forever().next() == Some(SIGINT);
             is_received.store(true, Ordering::SeqCst);
             // The receiver is gone if the broker is already stopping after an error.
             sender.send(if is_interrupt { "SIGINT" } else { "SIGTERM" }).ok();
-            #[expect(clippy::disallowed_methods, reason = "this thread is not a shard")]
-            thread::sleep(DUPLICATE_WINDOW);
+            sleep(DUPLICATE_WINDOW);
             can_force_exit.store(true, Ordering::SeqCst);
-            tracing::info!("still shutting down; Ctrl-C (SIGINT) now ends the process immediately");
+            log_aside(|| {
+                tracing::info!(
+                    "still shutting down; Ctrl-C (SIGINT) now ends the process immediately"
+                );
+            });
+            exit_when_stalled(&begun_steps);
         })?;
         Ok(termination)
+    }
+
+    /// Notes what the main thread waits for from now on.
+    pub(super) fn begin(&self, step: Step) {
+        self.steps.send(step).ok();
     }
 
     /// Whether there was a signal.
@@ -61,4 +74,40 @@ impl TerminationSignals {
     pub(super) fn wait(&self, timeout: Duration) -> Option<&'static str> {
         self.name.recv_timeout(timeout).ok()
     }
+}
+
+fn exit_when_stalled(steps: &Receiver<Step>) {
+    let (mut step, mut deadline) = (Step::Start, Deadline::default());
+    loop {
+        if let Some(next) = steps.try_iter().last() {
+            (step, deadline) = (next, Deadline::default());
+        }
+        let verdict = deadline.check(&step).map(|verdict| (verdict, step.to_string()));
+        match verdict.clone() {
+            Some((Verdict::Report, awaited)) => {
+                log_aside(move || tracing::warn!("the shutdown waits for {awaited}"));
+            }
+            Some((Verdict::Exit, awaited)) => log_aside(move || {
+                tracing::error!(
+                    "ending the process, because the shutdown has waited too long for {awaited}: check the disk; the next start \
+                     recovers as after a crash"
+                );
+            }),
+            None => {}
+        }
+        sleep(Duration::from_secs(1));
+        if matches!(verdict, Some((Verdict::Exit, _))) {
+            signal_hook::low_level::exit(1);
+        }
+    }
+}
+
+/// Logs on another thread, because the messages may go to the disk that hangs.
+fn log_aside(log: impl FnOnce() + Send + 'static) {
+    drop(thread::Builder::new().name("signals".into()).spawn(log));
+}
+
+fn sleep(duration: Duration) {
+    #[expect(clippy::disallowed_methods, reason = "this thread is not a shard")]
+    thread::sleep(duration);
 }

@@ -165,7 +165,8 @@ impl<E: Env> Move<'_, E> {
             }
             env.sleep_until(env.now().plus_ms(FULL_DISK_RETRY_MS)).await;
         }
-        // The old directory is renamed now, so only one of the two can be found at the next start.
+        // Only one of the two directories may be found at the next start.
+        self.storage.wait_until_removed(&self.started.dir).await;
         if client.call(shard, OpenMovedPartition(partition)).await {
             return Ok(());
         }

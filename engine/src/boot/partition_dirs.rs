@@ -13,7 +13,7 @@ use crate::log::file_names::{DirectoryKind, PartitionDirectoryName};
 use crate::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
 use crate::metadata::MetadataImage;
 use crate::metadata::placement::LogDirs;
-use crate::metadata::topics::DIRECTORY_UNASSIGNED;
+use crate::metadata::topics::{DIRECTORY_LOST, DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED};
 use crate::types::{TopicId, TopicPartition, Uuid};
 
 /// `partition.metadata` has one line.
@@ -94,7 +94,9 @@ pub(super) async fn locate_partitions<E: Env>(
         if let Some(place) = here.filter(|place| !is_recorded(place))
             && let Some(id) = directories.id(place.index)
         {
-            if recorded.is_some_and(|id| id != DIRECTORY_UNASSIGNED) {
+            // A replica that was withdrawn is recorded as lost.
+            let unnamed = [DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, DIRECTORY_LOST];
+            if recorded.is_some_and(|id| !unnamed.contains(&id)) {
                 tracing::warn!(directory = %place.path.display(),
                     "partition has moved to another log directory: updating the metadata");
             }

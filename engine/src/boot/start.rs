@@ -49,7 +49,7 @@ use crate::metadata::snapshot::SnapshotId;
 use crate::metadata::snapshot_schedule::SnapshotSchedule;
 use crate::metadata::topics::DIRECTORY_LOST;
 use crate::partition::append::Clock;
-use crate::partition::{Partition, RecoveredLog};
+use crate::partition::{Partition, RecoveredLog, epochs};
 use crate::rpc::{BrokerIdentity, Message, ShardClient};
 use crate::shard::controller_host::{ControllerHost, METADATA_PARTITION};
 use crate::shard::event::{Event, Job, Open, StorageError};
@@ -521,8 +521,8 @@ async fn open_metadata_log<E: Env>(
     let mut log =
         Partition::new(METADATA_PARTITION, topic, Arc::clone(&dir), config, epoch, *recovered);
     log.reserve_space(METADATA_RESERVED_BYTES);
-    let text = log.epochs.to_text().into();
-    storage.run(Job::WriteEpochs { dir, text }, &|_| {}).await;
+    // The start must not wait for space, and the next recovery finds the epoch in its batches.
+    drop(write_file(env, &dir.join(epochs::FILE_NAME), log.epochs.to_text().into()).await);
     let snapshots = SnapshotSchedule::new(settings.metadata_snapshots, &loaded);
     Ok((log, new_epoch, snapshots))
 }

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use super::Env;
+use super::taken_names::TakenNames;
 use crate::limits::DISK_TURNS_MAX;
 
 /// The queues of one log directory.
@@ -12,6 +13,8 @@ pub(crate) struct DiskQueues {
     pub catch_up: DiskQueue,
     /// Large deleted files that are truncated step by step.
     pub removals: DiskQueue,
+    /// Directories that wait to be renamed.
+    pub taken_names: TakenNames,
 }
 
 /// Admits tasks of any shard in the order in which they ask.

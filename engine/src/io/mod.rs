@@ -18,6 +18,7 @@ pub mod runtime;
 pub mod shard_queue;
 pub mod shortage;
 pub mod sim;
+pub(crate) mod taken_names;
 mod task_panic;
 pub mod timers;
 pub mod write_progress;

@@ -17,7 +17,7 @@ use crate::types::Offset;
 
 /// Sends committed updates to the shards in log order, one at a time.
 ///
-/// An update is complete only when every shard has renamed the directories of deleted partitions.
+/// An update is complete only when every shard has begun to remove the directories of deleted partitions.
 /// The next update has to wait, because it may create a topic with the name of a deleted one. For
 /// the same reason, an update that deletes a topic and creates another with its name is split.
 #[derive(Debug, Default)]

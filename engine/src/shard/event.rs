@@ -127,7 +127,7 @@ pub enum Event {
         /// The result; none if the partition was removed or reopened meanwhile.
         result: Result<Option<CompactionSummary>, StorageError>,
     },
-    /// The directory of a removed partition has been renamed, or could not be.
+    /// The directory of a removed partition has been renamed, could not be, or is overdue.
     DirectoryRemoved(Result<(), StorageError>),
     /// The quarantined directory of a partition has all its records.
     Quarantined(TopicPartition),

@@ -75,6 +75,8 @@ pub const UNFLUSHED_BYTES_MAX: u64 = 256 * 1024 * 1024;
 pub const REBUILT_INDEX_BYTES_MAX: u32 = 10 * 1024 * 1024;
 /// Time between two verifications of a segment in which reads fail, in milliseconds.
 pub const VERIFY_INTERVAL_MS_MIN: u64 = 10_000;
+/// How long the metadata wait for the directories of removed partitions, in milliseconds. It delays a failover by as much.
+pub const REMOVAL_WAIT_MS_MAX: u64 = 500;
 /// Largest segment file in bytes. Positions in an index have 32 bits.
 pub const SEGMENT_FILE_BYTES_MAX: u64 = u32::MAX as u64;
 

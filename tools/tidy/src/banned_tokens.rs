@@ -132,6 +132,7 @@ pub const BANS: &[BannedTokens] = &[
             ),
             HTTP,
             TOKEN_CLIENT,
+            ("engine/src/io/taken_names.rs", "a name may pass to a partition of another shard"),
             ("server/src/memory_budget/ledger.rs", "requests of all shards wait in one queue"),
             ("server/security/src/sasl/oauth/key_source.rs", "all threads use the same keys"),
             (

@@ -15,7 +15,7 @@ pub struct LatestWinsQueue {
 /// A write in the queue.
 pub struct QueuedWrite {
     acquire: Acquire,
-    sequence: u64,
+    pub sequence: u64,
 }
 
 impl Default for LatestWinsQueue {
@@ -41,5 +41,10 @@ impl LatestWinsQueue {
     pub async fn acquire(&self, write: QueuedWrite) -> Option<Permit> {
         let permit = write.acquire.await;
         (self.latest.get() == write.sequence).then_some(permit)
+    }
+
+    /// Queues the write with this sequence number again. It does not become the latest by that.
+    pub fn repeat(&self, sequence: u64) -> QueuedWrite {
+        QueuedWrite { acquire: self.semaphore.acquire(), sequence }
     }
 }

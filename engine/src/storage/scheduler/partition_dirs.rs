@@ -13,6 +13,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 
+use crate::io::taken_names::TakenName;
 use crate::storage::scheduler::latest_wins_queue::LatestWinsQueue;
 use crate::storage::scheduler::semaphore::Semaphore;
 use crate::storage::sealed_files::SealedFiles;
@@ -111,9 +112,15 @@ impl Drop for DirGuard {
 pub struct DirRemoval {
     dirs: PartitionDirs,
     dir: Rc<PartitionDir>,
+    _name: Option<TakenName>,
 }
 
 impl DirRemoval {
+    /// Also keeps other shards from using the name, until the removal is dropped.
+    pub(crate) fn holding(self, name: TakenName) -> Self {
+        Self { _name: Some(name), ..self }
+    }
+
     pub fn dir(&self) -> &PartitionDir {
         &self.dir
     }
@@ -189,7 +196,7 @@ impl PartitionDirs {
     pub fn begin_removal(&self, path: &Arc<Path>) -> DirRemoval {
         let dir = self.0.borrow_mut().current_or_new(path);
         dir.is_removed.set(true);
-        DirRemoval { dirs: self.clone(), dir }
+        DirRemoval { dirs: self.clone(), dir, _name: None }
     }
 }
 

@@ -1,8 +1,11 @@
 //! Accepts storage jobs in the order in which the shard issues them, and runs them.
 
+use std::path::Path;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use crate::io::Env;
+use crate::io::taken_names::{Removal, wait_for_removals};
 use crate::partition::AppendError;
 use crate::record::convert::convert_produce;
 use crate::shard::event::{Conversion, ConvertedBatch, Event, Job, Open, StorageError};
@@ -45,6 +48,8 @@ enum OrderingToken {
     /// Access to the files of sealed segments.
     SealedFiles(DirGuard, Acquire),
     Removal(DirRemoval),
+    /// The earlier removals of a directory with this name, on any shard.
+    Open(DirGuard, Vec<Removal>),
     /// The end of the directory's last incarnation, and the next one.
     Reopen(DirRemoval, DirGuard),
     Epochs(DirGuard, QueuedWrite),
@@ -116,9 +121,12 @@ impl<E: Env> Storage<E> {
                 let end = dirs.begin_removal(&open.dir);
                 OrderingToken::Reopen(end, dirs.acquire(&open.dir))
             }
-            Job::Open(open) => OrderingToken::Dir(dirs.acquire(&open.dir)),
-            Job::RemoveDirectory { dir, .. } => OrderingToken::Removal(dirs.begin_removal(dir)),
-            Job::Quarantine(request) => OrderingToken::Removal(dirs.begin_removal(&request.dir)),
+            Job::Open(open) => {
+                let earlier = self.0.disk_queues.borrow().taken_names.removals_of(&open.dir);
+                OrderingToken::Open(dirs.acquire(&open.dir), earlier)
+            }
+            Job::RemoveDirectory { dir, .. } => self.begin_removal(dir),
+            Job::Quarantine(request) => self.begin_removal(&request.dir),
             Job::Commit(_) | Job::CreateWalFile(_) | Job::Convert(_) => OrderingToken::None,
             Job::WriteEpochs { dir, .. } => {
                 let dir = dirs.acquire(dir);
@@ -137,6 +145,11 @@ impl<E: Env> Storage<E> {
         };
         let opening = matches!(job, Job::Open(_)).then(|| Rc::clone(&self.0.opening_jobs));
         QueuedJob { job, ordering, _running: self.track_running(), _opening: opening }
+    }
+
+    fn begin_removal(&self, dir: &Arc<Path>) -> OrderingToken {
+        let name = self.0.disk_queues.borrow().taken_names.take(dir, self.env().now());
+        OrderingToken::Removal(self.0.partition_dirs.begin_removal(dir).holding(name))
     }
 
     /// Runs a job. Most jobs emit one event at their end. Reading a log emits several, and jobs without a
@@ -185,7 +198,8 @@ impl<E: Env> Storage<E> {
                 end.release_name();
                 Some(self.open_partition(&dir, *request).await)
             }
-            (Job::Open(request), OrderingToken::Dir(dir)) => {
+            (Job::Open(request), OrderingToken::Open(dir, earlier)) => {
+                wait_for_removals(self.env(), earlier).await;
                 Some(self.open_partition(&dir, *request).await)
             }
             (
@@ -226,7 +240,7 @@ impl<E: Env> Storage<E> {
                 Some(Event::WalFile { file, result })
             }
             (Job::WriteEpochs { text, .. }, OrderingToken::Epochs(dir, write)) => {
-                let result = checkpoint_files::write_epochs(self, &dir, write, text).await;
+                let result = checkpoint_files::write_epochs(self, &dir, write, text, emit).await;
                 failure_unless_removed(&dir, result)
             }
             (Job::Scrub { logs, bytes_per_second }, OrderingToken::Incarnations(incarnations)) => {

@@ -18,7 +18,7 @@ use crate::log::offset_checkpoint::{
 };
 use crate::log::text_file::{TextFileError, verify_checksum, with_checksum};
 use crate::partition::epochs;
-use crate::shard::event::{CheckpointFile, StorageError};
+use crate::shard::event::{CheckpointFile, Event, StorageError};
 use crate::storage::Storage;
 use crate::storage::corruption_error;
 use crate::storage::limits::SMALL_FILE_BYTES_MAX;
@@ -53,19 +53,32 @@ pub fn parse_checkpoint(text: &str) -> Result<LogOffsets, TextFileError> {
     verify_checksum(text).and_then(parse_log_offsets)
 }
 
-/// Writes the leader epochs of a partition unless a newer write is queued.
+/// Writes the leader epochs of a partition unless a newer write is queued. It waits while the disk is full, because the shard requests
+/// the file only when an epoch begins.
 pub(crate) async fn write_epochs<E: Env>(
     storage: &Storage<E>,
     dir: &DirGuard,
-    queued: QueuedWrite,
+    mut queued: QueuedWrite,
     text: Bytes,
+    emit: &dyn Fn(Event),
 ) -> Result<(), StorageError> {
-    let Some(_permit) = dir.epoch_writer.acquire(queued).await else { return Ok(()) };
-    if dir.is_removed() {
-        return Ok(());
+    let (path, sequence) = (dir.path.join(epochs::FILE_NAME), queued.sequence);
+    let mut is_reported = false;
+    while let Some(permit) = dir.epoch_writer.acquire(queued).await.filter(|_| !dir.is_removed()) {
+        dir.wait_for_previous().await;
+        match storage.in_turn(replace_file(storage, &path, text.clone())).await {
+            Err(failure) if failure.is_full && !storage.is_stopping() => {
+                if !std::mem::replace(&mut is_reported, true) {
+                    emit(Event::JobFailed(failure));
+                }
+            }
+            written => return written,
+        }
+        drop(permit);
+        storage.wait_for_space().await;
+        queued = dir.epoch_writer.repeat(sequence);
     }
-    dir.wait_for_previous().await;
-    storage.in_turn(replace_file(storage, &dir.path.join(epochs::FILE_NAME), text)).await
+    Ok(())
 }
 
 /// Orders the writes to each of a shard's checkpoint files.

@@ -5,7 +5,10 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use futures_lite::future;
+
 use crate::io::Env;
+use crate::io::taken_names::wait_for_removals;
 use crate::log::file_names::renamed_directory_name;
 use crate::log::file_names::{
     DirectoryKind, FileKind, FileState, LogFileName, PartitionDirectoryName,
@@ -14,6 +17,7 @@ use crate::log::segment::SealedSegment;
 use crate::shard::event::{Event, StorageError};
 use crate::storage::Storage;
 use crate::storage::is_full;
+use crate::storage::limits::REMOVAL_WAIT_MS_MAX;
 use crate::storage::none_if_missing;
 use crate::storage::scheduler::partition_dirs::DirGuard;
 use crate::storage::scheduler::partition_dirs::DirRemoval;
@@ -114,7 +118,33 @@ async fn rename_segment<E: Env>(
     Ok(renamed)
 }
 
-/// Deletes a partition's directory. Reports when another partition can use its name.
+/// Runs the removal of a partition's directory, and reports its end. The metadata of all shards wait for the report, so it comes earlier
+/// if the disk hangs or is full. Returns `None` after a failure.
+pub(super) async fn report_removal<E: Env, T>(
+    storage: &Storage<E>,
+    emit: &dyn Fn(Event),
+    removal: impl Future<Output = Result<T, StorageError>>,
+) -> Option<T> {
+    let busy_since = storage.0.disk_queues.borrow().taken_names.busy_since();
+    let mut is_reported = false;
+    let overdue = async {
+        storage.env().sleep_until(busy_since.plus_ms(REMOVAL_WAIT_MS_MAX)).await;
+        is_reported = true;
+        emit(Event::DirectoryRemoved(Ok(())));
+        future::pending().await
+    };
+    let result = future::or(removal, overdue).await;
+    match &result {
+        _ if !is_reported => {
+            emit(Event::DirectoryRemoved(result.as_ref().map(drop).map_err(Clone::clone)));
+        }
+        Err(failure) => emit(Event::JobFailed(failure.clone())),
+        Ok(_) => {}
+    }
+    result.ok()
+}
+
+/// Deletes a partition's directory.
 pub(crate) async fn delete_partition<E: Env>(
     storage: &Storage<E>,
     removal: DirRemoval,
@@ -122,15 +152,10 @@ pub(crate) async fn delete_partition<E: Env>(
     running: RunningJobGuard,
     emit: &dyn Fn(Event),
 ) {
-    let renamed = rename_dir(storage, &removal).await;
+    let target = report_removal(storage, emit, rename_dir(storage, &removal)).await;
     drop(removal);
-    let (target, result) = match renamed {
-        Ok(target) => (target, Ok(())),
-        Err(failure) => (None, Err(failure)),
-    };
-    emit(Event::DirectoryRemoved(result));
     drop(running);
-    let Some(target) = target else { return };
+    let Some(target) = target.flatten() else { return };
     storage.0.disk_pressure.delay_deletion(storage.env(), at).await;
     for file in storage.in_turn(storage.env().list_dir(&target)).await.unwrap_or_default() {
         // If this fails, removing the directory does, too.
@@ -177,6 +202,12 @@ async fn rename_dir<E: Env>(
 }
 
 impl<E: Env> Storage<E> {
+    /// Waits for the removals of a directory that have begun.
+    pub(crate) async fn wait_until_removed(&self, dir: &Arc<Path>) {
+        let removals = self.0.disk_queues.borrow().taken_names.removals_of(dir);
+        wait_for_removals(self.env(), removals).await;
+    }
+
     /// Waits for the jobs of a directory that is being removed or reopened, and forgets what was cached of it.
     pub(crate) async fn end_incarnation(&self, removal: &DirRemoval) {
         removal.wait_for_guards().await;

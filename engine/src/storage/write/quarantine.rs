@@ -18,7 +18,7 @@ use crate::storage::recovery::read_redo::RedoReader;
 use crate::storage::recovery::recover_log::group_by_segment;
 use crate::storage::recovery::segment_scan::Patch;
 use crate::storage::scheduler::partition_dirs::DirRemoval;
-use crate::storage::write::delete::deleted_path;
+use crate::storage::write::delete::{deleted_path, report_removal};
 use crate::storage::write::seal::replace_file;
 use crate::storage::{Storage, is_full, none_if_missing, read_error, storage_error};
 use crate::types::{Offset, Uuid};
@@ -28,51 +28,49 @@ use crate::wal::replay::RedoRecord;
 pub(crate) async fn quarantine_partition<E: Env>(
     storage: &Storage<E>,
     removal: DirRemoval,
-    Quarantine { partition, dir, redo, note }: Quarantine,
+    request: Quarantine,
     emit: &dyn Fn(Event),
 ) {
-    storage.end_incarnation(&removal).await;
-    let target = quarantined_path(storage.env(), &dir, &note.topic, partition.partition);
-    let mut renamed = storage.env().rename(&dir, &target).await;
-    if renamed.as_ref().is_err_and(is_full) {
-        tracing::error!(directory = %dir.display(),
-            "disk full: the broker applies no metadata until it has quarantined this directory (free space, or restart the broker)");
-        renamed =
-            storage.retry_while_full(async || storage.env().rename(&dir, &target).await).await;
-    }
-    let renamed = none_if_missing(renamed);
-    removal.release_name();
-    let mut is_reported = false;
-    let result = match renamed {
-        Err(error) => Err(storage_error("rename", &dir, error)),
-        Ok(None) => Ok(()),
-        Ok(Some(())) => loop {
-            let permit = storage.0.open_permits.acquire().await;
-            let result = storage.complete_quarantine(&target, &redo, &note).await;
-            drop(permit);
-            // An operator may give the directory up to free the space.
-            if result.is_err()
-                && matches!(none_if_missing(storage.env().list_dir(&target).await), Ok(None))
-            {
-                break Ok(());
-            }
-            if !result.as_ref().is_err_and(|failure| failure.is_full) || storage.is_stopping() {
-                break result.inspect(|()| report_quarantine(&dir, &target, &note));
-            }
-            // Later metadata may delete a topic, which frees the space.
-            if !std::mem::replace(&mut is_reported, true) {
-                emit(Event::DirectoryRemoved(Ok(())));
-            }
-            storage.wait_for_space().await;
-        },
+    let quarantine = async {
+        rename_and_complete(storage, removal, &request).await?;
+        emit(Event::Quarantined(request.partition));
+        Ok(())
     };
-    if result.is_ok() {
-        emit(Event::Quarantined(partition));
+    report_removal(storage, emit, quarantine).await;
+}
+
+async fn rename_and_complete<E: Env>(
+    storage: &Storage<E>,
+    removal: DirRemoval,
+    Quarantine { partition, dir, redo, note }: &Quarantine,
+) -> Result<(), StorageError> {
+    storage.end_incarnation(&removal).await;
+    let target = quarantined_path(storage.env(), dir, &note.topic, partition.partition);
+    let mut renamed = storage.env().rename(dir, &target).await;
+    if renamed.as_ref().is_err_and(is_full) {
+        tracing::warn!(directory = %dir.display(),
+            "disk full: the directory is quarantined when there is space, and no partition can use its name until then");
+        renamed = storage.retry_while_full(async || storage.env().rename(dir, &target).await).await;
     }
-    match result {
-        result if !is_reported => emit(Event::DirectoryRemoved(result)),
-        Err(failure) => emit(Event::JobFailed(failure)),
-        Ok(()) => {}
+    removal.release_name();
+    drop(removal);
+    if none_if_missing(renamed).map_err(|error| storage_error("rename", dir, error))?.is_none() {
+        return Ok(());
+    }
+    loop {
+        let permit = storage.0.open_permits.acquire().await;
+        let result = storage.complete_quarantine(&target, redo, note).await;
+        drop(permit);
+        // An operator may give the directory up to free the space.
+        if result.is_err()
+            && matches!(none_if_missing(storage.env().list_dir(&target).await), Ok(None))
+        {
+            return Ok(());
+        }
+        if !result.as_ref().is_err_and(|failure| failure.is_full) || storage.is_stopping() {
+            return result.inspect(|()| report_quarantine(dir, &target, note));
+        }
+        storage.wait_for_space().await;
     }
 }
 

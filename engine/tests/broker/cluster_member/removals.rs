@@ -14,15 +14,18 @@ const VALUE: &[u8] = b"precious";
 
 /// A running broker that leads `t-0` alone. The records are only in its write-ahead log and its memory.
 fn broker_with_records(seed: u64) -> (Sim, Controllers) {
-    let (sim, controllers, _) = broker_with_records_and_signals(seed);
+    let (sim, controllers, _) = broker_with_records_and_client(seed);
     (sim, controllers)
 }
 
-fn broker_with_records_and_signals(seed: u64) -> (Sim, Controllers, BrokerSignals) {
+fn broker_with_records_and_client(seed: u64) -> (Sim, Controllers, SimClient) {
     let (sim, controllers) = (Sim::new(seed), Controllers::new(WITH_DIRECTORIES, Uuid(400)));
     controllers.append(record::RemoveTopic { topic_id: TOPIC });
     let quorum = controllers.clone();
+    let started = Rc::new(Cell::new(None));
+    let slot = Rc::clone(&started);
     let populate = async move |client: SimClient| {
+        slot.set(Some(client.clone()));
         create_topic(&quorum, NEW_TOPIC, client.online_log_dirs()[0]);
         // The write-ahead log needs a moment to get a file.
         client.env().sleep_until(client.env().now().plus_ms(2_000)).await;
@@ -30,8 +33,8 @@ fn broker_with_records_and_signals(seed: u64) -> (Sim, Controllers, BrokerSignal
             append_value(&client, "t", VALUE).await.unwrap();
         }
     };
-    let signals = controllers.run(&sim, settings(2), |_| true, populate).unwrap();
-    (sim, controllers, signals)
+    controllers.run(&sim, settings(2), |_| true, populate).unwrap();
+    (sim, controllers, started.take().unwrap())
 }
 
 fn create_topic(controllers: &Controllers, topic_id: Uuid, log_dir: Uuid) {
@@ -117,7 +120,7 @@ fn running_broker_quarantines_a_replica_that_a_snapshot_lacks() {
 
 #[test]
 fn removing_a_quarantine_that_waits_for_space_does_not_fail_the_disk() {
-    let (sim, controllers, signals) = broker_with_records_and_signals(4);
+    let (sim, controllers, client) = broker_with_records_and_client(4);
     for _ in 0..10 {
         sim.add_fault(FaultRule::Next(OpKind::SyncDir, "-stray".to_owned(), Fault::NoSpace));
     }
@@ -130,7 +133,39 @@ fn removing_a_quarantine_that_waits_for_space_does_not_fail_the_disk() {
     sim.run(async move { env.remove_dir(&path).await }).unwrap().unwrap();
     sim.clear_faults();
     sim.run_until(sim.now().plus_ms(3_000));
-    assert!(!signals.disks.has_failed(0));
+    assert!(!client.signals().disks.has_failed(0));
+}
+
+#[test]
+fn metadata_do_not_wait_for_a_disk_that_hangs_or_is_full() {
+    let rename = |fault| FaultRule::Next(OpKind::Rename, "t-0".to_owned(), fault);
+    // The new topics get different shards.
+    for (is_full, topic_id) in (702..708).flat_map(|id| [(false, Uuid(id)), (true, Uuid(id))]) {
+        let (sim, controllers, client) = broker_with_records_and_client(5);
+        delete(&controllers);
+        if is_full {
+            (0..8).for_each(|_| sim.add_fault(rename(Fault::NoSpace)));
+            replace_log(&controllers);
+        } else {
+            sim.add_fault(rename(Fault::Stall(8_000_000_000)));
+        }
+        run_for_a_second(&sim);
+        create_topic(&controllers, topic_id, client.online_log_dirs()[0]);
+        run_for_a_second(&sim);
+        assert_eq!(client.image().topics.id_of("t"), Some(topic_id), "full: {is_full}");
+        // The new partition has to wait for its name, or the old one would take its directory along.
+        sim.run_until(sim.now().plus_ms(10_000));
+        let signals = client.signals().clone();
+        assert_eq!(
+            sim.run(async move { append_value(&client, "t", b"new").await }).unwrap(),
+            Ok(0)
+        );
+        let names = list(&sim, LOG_DIR);
+        let count = |suffix| names.iter().filter(|name| name.ends_with(suffix)).count();
+        assert_eq!((count("t-0"), count("-stray")), (1, is_full.into()), "{names:?}");
+        assert_eq!(quarantined_records(&sim), usize::from(is_full) * RECORDS);
+        assert!(!signals.disks.has_failed(0));
+    }
 }
 
 #[test]

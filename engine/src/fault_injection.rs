@@ -177,6 +177,32 @@ define_faults! {
     ForgetRemoteStart = "forget-remote-start",
     /// A follower that continues after a remote segment ignores its producer snapshot.
     RebuildWithoutProducers = "rebuild-without-producers",
+    /// A replica that the metadata lack is deleted without a record of its removal.
+    DeleteUnlistedReplica = "delete-unlisted-replica",
+    /// A follower drops committed records that its leader lacks, without a quarantine.
+    DropCommittedRecords = "drop-committed-records",
+    /// A segment with missing records is neither repaired nor kept from being uploaded, and counts as a copy of all its offsets.
+    UploadMissingRecords = "upload-missing-records",
+    /// A broker uploads to a prefix that lacks its earlier segments.
+    TrustAnyPrefix = "trust-any-prefix",
+    /// A restore from the bucket silently deletes the segments of another history.
+    DeleteOtherHistory = "delete-other-history",
+    /// A recovered copy calls the controllers of its original, which stop for it.
+    ObeyRecoveredCopy = "obey-recovered-copy",
+    /// A copy of a cluster writes to the bucket of its original.
+    ShareBucketWithCopy = "share-bucket-with-copy",
+    /// The last leader is elected after a crash without a look at the other logs.
+    TrustLastLeader = "trust-last-leader",
+    /// An empty controller joins any cluster that calls it.
+    BelieveAnyCaller = "believe-any-caller",
+    /// Controllers without their disks found a second cluster, and brokers join it.
+    JoinSecondCluster = "join-second-cluster",
+    /// A tiered log without producer snapshots does not ask the store for its open transactions.
+    ForgetRemoteProducers = "forget-remote-producers",
+    /// The segment that stands for lost records does not abort the open transactions.
+    FillWithoutAborts = "fill-without-aborts",
+    /// A repair does not record where the lost records of a tiered log end.
+    ForgetLostEnd = "forget-lost-end",
 }
 
 #[cfg(feature = "injected_faults")]

@@ -50,7 +50,7 @@ impl<E: Env> ReplicaRepair<E> {
         client: &ShardClient<E>,
         node_id: NodeId,
     ) -> Option<Self> {
-        let source = client.record_source()?;
+        let source = client.record_source().filter(|_| !inject_fault!(UploadMissingRecords))?;
         let (storage, client) = (storage.clone(), client.clone());
         let (handed_over, failed) = Default::default();
         Some(Self {

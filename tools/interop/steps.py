@@ -93,6 +93,7 @@ def long_steps():
         "simulator": [builds.simulator_tests(builds.SIMULATE, "--no-fail-fast"), *STEPS["simulator"]],
         "simulate": [*simulations(power_cuts=20000, io_faults=1000, clusters=24), [*SIMULATE, "--inject-all"],
                      [*SIMULATE, "--clusters", "8", "--share-groups"], [*SIMULATE, "--clusters", "8", "--tiered"],
+                     [*SIMULATE, "--clusters", "33", "--recoveries"],
                      [*SIMULATE, "--runs", "12", *seeds], [*SIMULATE, "--clusters", "12", *seeds]],
     }
 

@@ -370,7 +370,13 @@ impl RecoveryPoints {
 /// A new id for a directory or a cluster. The keys of a `RandomState` come from the operating system.
 #[must_use]
 pub fn random_uuid() -> millrace_engine::types::Uuid {
-    let random = || u128::from(RandomState::new().hash_one(()));
+    let random = || {
+        #[cfg(feature = "simulate")]
+        if let Some(number) = crate::simulate::mirror::seeded_random() {
+            return u128::from(number);
+        }
+        u128::from(RandomState::new().hash_one(()))
+    };
     millrace_engine::metadata::bootstrap::random_uuid(&mut || random() << 64 | random())
 }
 

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use millrace_controller::STATE_FILE;
 use millrace_engine::boot::lock::DirLock;
 use millrace_engine::boot::{METADATA_DIR, replace_file};
+use millrace_engine::inject_fault;
 use millrace_engine::log::file_names::{FileKind, METADATA_TOPIC};
 use millrace_engine::log::partition_metadata::PARTITION_METADATA;
 use millrace_engine::metadata::broker_config::RETENTION_SUSPENDED;
@@ -84,7 +85,9 @@ pub fn recover(
         let mut image =
             advance(&suspend_retention(&loaded.image)?, last_epoch(&path, &loaded), now_ms)?;
         // The leader calls registered controllers, and those of the original still run if this is a copy. Others register again.
-        Arc::make_mut(&mut image.cluster).controllers.clear();
+        if !inject_fault!(ObeyRecoveredCopy) {
+            Arc::make_mut(&mut image.cluster).controllers.clear();
+        }
         id = SnapshotId::from_image(&image);
         let endpoints = survivor.endpoints.clone();
         let voter = Voter { key, endpoints, kraft_version_min: 0, kraft_version_max: 1 };

@@ -169,6 +169,16 @@ fn tiered_topics_keep_their_records_and_leave_no_objects() {
     }
 }
 
+#[test]
+fn last_copies_survive_the_recoveries_of_an_operator() {
+    use cluster::recoveries::{self, Recovery};
+    for first in [Recovery::LostQuorum, Recovery::Drill, Recovery::LostCluster] {
+        let (outcome, passed) = recoveries::run(first as u64, false);
+        assert_eq!(outcome.failure, None, "replay: {}", recoveries::replay_arguments(first as u64));
+        assert!(passed.of(first) > 0, "{passed}");
+    }
+}
+
 /// `simulate --inject-all` tries all faults.
 #[test]
 #[cfg(feature = "injected_faults")]

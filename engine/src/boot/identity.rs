@@ -83,7 +83,7 @@ pub(super) async fn check_history<E: Env>(
     let is_registered = image.cluster.broker(settings.node_id).is_some_and(|broker| {
         broker.log_dirs.is_empty() || seen.iter().any(|it| broker.log_dirs.contains(&it.id))
     });
-    if is_registered || image.recovery() != 0 {
+    if is_registered || image.recovery() != 0 || inject_fault!(JoinSecondCluster) {
         return Ok(());
     }
     let mut unknown = None;

@@ -39,7 +39,9 @@ impl<E: Env> Strays<'_, E> {
     ) -> Result<(), BootError> {
         // A directory that cannot be read may belong to another user, and does not prevent the start.
         let topic_id = read_topic_id(self.env, path).await.ok().flatten();
-        if topic_id.is_some_and(|id| self.broker.deleted_topics.contains_key(&id)) {
+        if topic_id.is_some_and(|id| self.broker.deleted_topics.contains_key(&id))
+            || inject_fault!(DeleteUnlistedReplica)
+        {
             tracing::info!(directory = %path.display(), "removing a partition of a deleted topic");
             return remove_dir(self.env, path, name).await;
         }

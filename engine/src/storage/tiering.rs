@@ -163,7 +163,9 @@ impl<E: Env> TieredFiles<'_, E> {
     ) -> Result<SegmentExport, TieredLogError> {
         let Self { storage, dir, index_rules } = *self;
         let segment = segments.last().ok_or(TieredLogError::Changed)?;
-        if let Some(range) = storage.0.corrupt_ranges.first_in(dir, segment.base_offset) {
+        if let Some(range) = storage.0.corrupt_ranges.first_in(dir, segment.base_offset)
+            && !inject_fault!(UploadMissingRecords)
+        {
             let reason = format!(
                 "{range} (move the leadership to another replica, or run millrace-tools repair)"
             );
@@ -198,7 +200,10 @@ impl<E: Env> TieredFiles<'_, E> {
     ) -> Result<u64, TieredLogError> {
         let Self { storage, dir, .. } = *self;
         let metadata = read_metadata(storage, dir).await?.ok_or(TieredLogError::Changed)?;
-        if metadata.is_compacted || metadata.gaps_end > Some(call.offsets.start) {
+        if metadata.is_compacted
+            || metadata.gaps_end > Some(call.offsets.start)
+            || inject_fault!(UploadMissingRecords)
+        {
             return Ok(0);
         }
         for segment in segments {

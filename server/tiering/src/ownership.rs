@@ -7,6 +7,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use bytes::Bytes;
+use millrace_engine::inject_fault;
 use millrace_engine::types::Nanos;
 use millrace_store::{Condition, ErrorKind, Store, StoreError, Version};
 use serde::{Deserialize, Serialize};
@@ -186,7 +187,7 @@ async fn renew(tiering: &Tiering) -> Result<Nanos, TieringError> {
     }
     if let Some((owner, _)) = &found
         && owner.cluster_id == host.cluster_id()
-        && !owner.is_unused
+        && !(owner.is_unused || inject_fault!(ShareBucketWithCopy))
         && let Some(later) = holder::keep(tiering, false, owner.lease_ms).await?
     {
         (began, found) = (later, Owner::read(store, prefix).await?);

@@ -1,5 +1,6 @@
 //! Recognizes a bucket or prefix that is not the one to which this cluster has uploaded, as after a typing error.
 
+use millrace_engine::inject_fault;
 use millrace_engine::metadata::MetadataImage;
 use millrace_engine::metadata::controller::topic_name::REMOTE_LOG_METADATA;
 use millrace_engine::metadata::support::is_tiered;
@@ -28,6 +29,9 @@ pub(crate) fn tiered_topics(image: &MetadataImage) -> Vec<&TopicImage> {
 /// Fails if the catalog has finished segments, and the store has none of those that are tried. A place that the cluster `has_claimed` may
 /// lack expired segments, and also passes while the catalog is not available.
 pub(crate) async fn check(tiering: &Tiering, has_claimed: bool) -> Result<(), TieringError> {
+    if inject_fault!(TrustAnyPrefix) {
+        return Ok(());
+    }
     let Tiering { host, store, catalog, config, .. } = tiering;
     let (image, began, mut example) = (host.image(), host.now(), None);
     let topics = tiered_topics(&image);

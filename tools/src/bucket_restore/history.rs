@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use millrace_engine::inject_fault;
 use millrace_engine::partition::epochs::LeaderEpochs;
 use millrace_engine::types::{LeaderEpoch, Offset};
 use millrace_store::ErrorKind;
@@ -156,6 +157,7 @@ impl Chain {
             let shared = segment.shared_with(History { end: Offset::MAX, ..history });
             chain.abandoned.extend(Some(shared.end..segment.end).filter(|it| !it.is_empty()));
         }
+        chain.abandoned.retain(|_| !inject_fault!(DeleteOtherHistory));
         chain.abandoned.sort_by_key(|it| it.start);
         chain.abandoned.dedup_by(|next, last| {
             let is_joined = next.start <= last.end;

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use millrace_engine::boot::replace_file;
+use millrace_engine::inject_fault;
 use millrace_engine::log::file_names::{FileKind, LogFileName, METADATA_TOPIC};
 use millrace_engine::log::missing_partitions::MissingPartition;
 use millrace_engine::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
@@ -96,7 +97,7 @@ fn create_empty_log(
         tiered_recovery: old.tiered_recovery,
         log_start: old.log_start,
         // Without the old file, only the broker knows whether the log is tiered.
-        lost_end: Some(missing.end_offset),
+        lost_end: (!inject_fault!(ForgetLostEnd)).then_some(missing.end_offset),
         ..PartitionMetadata::new(missing.log.partition.topic_id, generation)
     };
     replace_file(path, PARTITION_METADATA, metadata.to_text())

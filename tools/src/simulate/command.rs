@@ -6,6 +6,8 @@ use std::num::NonZero;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 
+#[cfg(feature = "injected_faults")]
+use millrace_engine::fault_injection::InjectedFault;
 use millrace_engine::io::sim::Fault;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
@@ -76,6 +78,10 @@ pub struct Args {
     /// command also fails if a part of their workload never happens.
     #[arg(long, requires = "clusters", conflicts_with = "share_groups")]
     tiered: bool,
+    /// Let an operator recover these clusters from failures and mistakes, with the tools that users
+    /// run. With 11 or more, the command also fails if a kind of recovery never happens.
+    #[arg(long, requires = "clusters", conflicts_with_all = ["share_groups", "tiered"])]
+    recoveries: bool,
     /// Disable these parts of the workload.
     #[arg(long, value_delimiter = ',')]
     without: Vec<Feature>,
@@ -97,11 +103,16 @@ pub struct Args {
     /// Inject this fault into the broker.
     #[cfg(feature = "injected_faults")]
     #[arg(long, value_parser = super::injected_faults::injected_fault_parser())]
-    inject: Option<millrace_engine::fault_injection::InjectedFault>,
+    inject: Option<InjectedFault>,
     /// Inject every fault in turn and print what detects it. Exits with 1 if any is not detected.
     #[cfg(feature = "injected_faults")]
     #[arg(long)]
     inject_all: bool,
+    /// The same with only these faults.
+    #[cfg(feature = "injected_faults")]
+    #[arg(long, value_name = "FAULT,...", value_delimiter = ',', conflicts_with = "inject_all", hide_possible_values = true,
+        value_parser = super::injected_faults::injected_fault_parser())]
+    inject_each: Vec<InjectedFault>,
 }
 
 impl Args {
@@ -165,8 +176,9 @@ pub fn run_command(args: &Args, out: &mut dyn Write) -> io::Result<ExitCode> {
     }
     #[cfg(feature = "injected_faults")]
     {
-        if args.inject_all {
-            let missed = super::injected_faults::detect_all(args.threads(), out)?;
+        let faults = if args.inject_all { InjectedFault::ALL } else { &args.inject_each };
+        if !faults.is_empty() {
+            let missed = super::injected_faults::detect_all(faults, args.threads(), out)?;
             return Ok(if missed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE });
         }
         millrace_engine::fault_injection::set_active_fault(args.inject);
@@ -200,6 +212,8 @@ pub fn run_command(args: &Args, out: &mut dyn Write) -> io::Result<ExitCode> {
                 run_clusters(args, &cluster::share::RUNS, clusters, &mut totals, out)?;
             } else if args.tiered {
                 run_clusters(args, &cluster::tiering::RUNS, clusters, &mut totals, out)?;
+            } else if args.recoveries {
+                run_clusters(args, &cluster::recoveries::RUNS, clusters, &mut totals, out)?;
             } else {
                 run_clusters(args, &cluster::RUNS, clusters, &mut totals, out)?;
             }

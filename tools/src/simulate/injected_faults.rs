@@ -8,6 +8,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use millrace_engine::fault_injection::{InjectedFault, active_fault, set_active_fault};
 
 use super::cluster::quorum::scenarios::{QUORUM_SCENARIOS, QuorumScenario};
+use super::cluster::recoveries::{RECOVERIES, Recovery};
 use super::cluster::scenarios::{SCENARIOS, Scenario};
 use super::command::print_failure;
 use super::parallel::run_parallel;
@@ -33,6 +34,8 @@ enum Detector {
     ShareGroups,
     /// Clusters with tiered topics.
     Tiering,
+    /// Clusters with an operator, with the seeds that begin with this recovery.
+    Recoveries(Recovery),
 }
 
 /// Maximum number of runs per detector. There is no time limit, so that the result is the same on a busy machine.
@@ -124,6 +127,22 @@ fn detectors(injected: InjectedFault) -> &'static [Detector] {
         | InjectedFault::KeepDeletedTopic
         | InjectedFault::SkipRemoteCrc
         | InjectedFault::MissLaterAborts => &[Detector::Tiering],
+        InjectedFault::DeleteUnlistedReplica | InjectedFault::DropCommittedRecords => {
+            &[Detector::Recoveries(Recovery::LostQuorum)]
+        }
+        InjectedFault::UploadMissingRecords => &[Detector::Recoveries(Recovery::LostSegment)],
+        InjectedFault::TrustAnyPrefix => &[Detector::Recoveries(Recovery::MistypedPrefix)],
+        InjectedFault::DeleteOtherHistory => &[Detector::Recoveries(Recovery::LostCluster)],
+        InjectedFault::ObeyRecoveredCopy | InjectedFault::ShareBucketWithCopy => {
+            &[Detector::Recoveries(Recovery::Drill)]
+        }
+        InjectedFault::TrustLastLeader => &[Detector::Recoveries(Recovery::OldBrokerDisk)],
+        InjectedFault::BelieveAnyCaller => &[Detector::Recoveries(Recovery::ReusedAddress)],
+        InjectedFault::JoinSecondCluster => &[Detector::Recoveries(Recovery::EmptyControllers)],
+        InjectedFault::ForgetRemoteProducers => &[Detector::Recoveries(Recovery::LostSnapshots)],
+        InjectedFault::FillWithoutAborts | InjectedFault::ForgetLostEnd => {
+            &[Detector::Recoveries(Recovery::LostPartition)]
+        }
     }
 }
 
@@ -193,16 +212,19 @@ struct SearchResult {
     seconds: f64,
 }
 
-/// Injects every fault in turn, several in parallel, and prints which detector found it and how to
+/// Injects these faults in turn, several in parallel, and prints which detector found it and how to
 /// reproduce that. Returns the number of faults that were not found, or not found again in the
 /// replay, and of runs that failed without a fault.
 ///
 /// # Errors
 /// If nothing can be written to `out`.
-pub fn detect_all(threads: NonZero<usize>, out: &mut dyn Write) -> io::Result<u64> {
+pub fn detect_all(
+    faults: &[InjectedFault],
+    threads: NonZero<usize>,
+    out: &mut dyn Write,
+) -> io::Result<u64> {
     let (mut missed, mut table) = (0, String::new());
-    let faults = InjectedFault::ALL.iter().copied();
-    run_parallel(threads, faults, search, |result| {
+    run_parallel(threads, faults.iter().copied(), search, |result| {
         let SearchResult { fault, detection, unrelated_failures, seconds } = result;
         writeln!(out, "{}:", fault.name())?;
         for failure in &unrelated_failures {
@@ -273,6 +295,9 @@ fn run_detector(detector: Detector, seed: u64) -> Option<FailedRun> {
         }
         Detector::ShareGroups => detect_with_cluster(&cluster::share::RUNS, seed),
         Detector::Tiering => detect_with_cluster(&cluster::tiering::RUNS, seed),
+        Detector::Recoveries(first) => {
+            detect_with_cluster(&cluster::recoveries::RUNS, first as u64 + (seed - 1) * RECOVERIES)
+        }
         Detector::IoFaults => {
             let points = io_faults::io_fault_points(seed).into_iter().step_by(IO_FAULT_INTERVAL);
             points.into_iter().find_map(|point| {

@@ -5,7 +5,7 @@
 //! * [`broker`]: the broker on a simulated machine; [`incarnation`]: one run of it from start to
 //!   crash or stop.
 //! * [`produce`], [`read`], [`groups`], [`compaction`], [`admin`], [`moves`], [`transactions`]: the clients; [`operator`],
-//!   [`wal_dirs`]: what happens between incarnations.
+//!   [`wal_dirs`]: what happens between incarnations; `mirror`: the simulated disk as real files.
 //! * [`model`], [`idempotent_producers`], [`committed_offsets`], [`expected_keys`], [`expected_transactions`]: the expected
 //!   state; [`clients`], [`disk_check`]: compare it with the broker and its files.
 //! * [`crash_explorer`]: cuts the power at every change of the disk; [`io_faults`]: makes every
@@ -39,6 +39,7 @@ mod incarnation;
 mod injected_faults;
 pub mod io_faults;
 mod ledger;
+pub(crate) mod mirror;
 mod model;
 mod moves;
 pub mod operator;

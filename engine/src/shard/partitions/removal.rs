@@ -46,6 +46,9 @@ pub(super) fn may_lose_records<W>(
     image: &PartitionImage,
     truncation: &Truncation,
 ) -> bool {
+    if inject_fault!(DropCommittedRecords) {
+        return false;
+    }
     let end = truncation.end_offset;
     // A restart follows the log start offset of the leader, or its remote segments.
     if truncation.is_restart || end >= partition.offsets.log_end() || partition.bytes() == 0 {
@@ -113,6 +116,8 @@ impl Shard {
         self.unserved.forget(id);
         let Some(state) = self.partitions.remove(&id) else { return };
         let dir = self.dir_of(&removed.topic.name, id);
+        let evidence =
+            evidence.or(inject_fault!(DeleteUnlistedReplica).then_some(Evidence::Record));
         let job = match (&state, evidence) {
             // The next start that finds the directory decides.
             (PartitionState::Offline, _) => None,

@@ -59,7 +59,8 @@ pub(super) async fn recovered_tier<E: Env>(
     let is_certain = metadata.is_tiered && log.epochs.epoch_of(log.log_start_offset).is_some();
     let mut tier = Tier::recovered(is_on, metadata, log.log_start_offset, is_on && !is_certain);
     let first = log.sealed.first().map_or(log.active.base_offset, |it| it.base_offset);
-    if is_on
+    let needs_snapshot = is_on && !inject_fault!(ForgetRemoteProducers);
+    if needs_snapshot
         && log.log_start_offset < first
         && !inject_fault!(RebuildWithoutProducers)
         && storage.read_producer_snapshot(dir, first).await?.is_none()

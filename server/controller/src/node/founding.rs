@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use millrace_engine::inject_fault;
 use millrace_engine::metadata::bootstrap::{random_uuid, store_implied_features};
 use millrace_engine::metadata::image::Provenance;
 use millrace_engine::metadata::snapshot;
@@ -228,7 +229,10 @@ impl Node {
         }
         let end = self.log.borrow().end();
         let is_new = end.offset == 0 && others.iter().all(|other| other.log_end == 0);
-        if is_new && (self.knows_of_data() || others.iter().any(|other| other.has_partitions)) {
+        if is_new
+            && (self.knows_of_data() || others.iter().any(|other| other.has_partitions))
+            && !inject_fault!(JoinSecondCluster)
+        {
             return Err("no controller has a metadata log, but log directories or running brokers have data that a new cluster would not \
                         know: mount the volumes of the controllers, or restore __cluster_metadata-0 on one node".to_owned());
         }

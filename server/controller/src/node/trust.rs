@@ -4,6 +4,7 @@
 //! configuration decides: a node believes what it finds at its configured addresses, and at those that the nodes there name.
 
 use millrace_engine::boot::{METADATA_DIR, refused_node};
+use millrace_engine::inject_fault;
 use millrace_engine::metadata::MetadataImage;
 use millrace_engine::metadata::cluster::BrokerImage;
 use millrace_engine::metadata::image::Provenance;
@@ -54,6 +55,7 @@ impl Node {
 
     pub(super) fn may_call(&self, address: &Address) -> bool {
         self.state.left_behind.is_empty()
+            || inject_fault!(ObeyRecoveredCopy)
             || self.is_configured(address)
             || self.state.left_behind.iter().all(|it| **it != address.to_string())
     }
@@ -93,6 +95,7 @@ impl Node {
             || known.is_some_and(|peer| peer.status.process() == caller.process())
             || is_wanted
             || may_be_wanted
+            || inject_fault!(BelieveAnyCaller)
     }
 
     /// Whether both are members with the same cluster id, but of different generations. Such a node never becomes a peer.
@@ -105,6 +108,10 @@ impl Node {
 
     /// Both nodes have to find out at once whether each is among the controllers of the other.
     pub(super) fn on_call_of_other_history(&mut self, caller: &PeerStatus) {
+        if inject_fault!(ObeyRecoveredCopy) && caller.generation.epoch > self.state.generation.epoch
+        {
+            return self.refuse("a caller has a later history".to_owned());
+        }
         if self.other_histories.len() < PEERS_MAX && self.other_histories.insert(caller.process()) {
             self.poll_all();
         }

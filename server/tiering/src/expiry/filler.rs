@@ -5,6 +5,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use millrace_engine::inject_fault;
 use millrace_engine::log::transaction_index::AbortedTransaction;
 use millrace_engine::partition::epochs::{EpochStart, LeaderEpochs};
 use millrace_engine::partition::producer_snapshot;
@@ -40,7 +41,9 @@ pub(super) async fn upload(
         hole.end.min(later.unwrap_or(Offset::MAX)).min(hole.start.saturating_add(i32::MAX.into()));
     let mut producers = ProducerStates::default();
     let history = local_log::history_from(log, log.offsets.log_start());
-    if let Some((last, _)) = segments.find(hole.start - 1, history) {
+    if let Some((last, _)) = segments.find(hole.start - 1, history)
+        && !inject_fault!(FillWithoutAborts)
+    {
         producers.load(&tiering.producers_at(log, &last, hole.start).await?);
     }
     // The records of a transaction that stays open would share the outcome of its producer's next one.

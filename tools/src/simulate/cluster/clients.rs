@@ -14,6 +14,7 @@ use millrace::protocol::messages::fetch::{
 use millrace::protocol::messages::metadata::MetadataRequestTopic;
 use millrace::protocol::messages::produce::{ProduceRequestPartition, ProduceRequestTopic};
 use millrace::protocol::messages::{FetchRequest, MetadataRequest, ProduceRequest, Request};
+use millrace_engine::codec::Str;
 use millrace_engine::io::Env;
 use millrace_engine::io::sim::SimEnv;
 use millrace_engine::shard::call::{Acks, Append, AppendItem, AppendOrigin};
@@ -112,7 +113,7 @@ impl Clients {
         let connection = match route.connections.remove(&broker).filter(|it| !it.is_closed()) {
             Some(connection) => connection,
             None => {
-                let address = host_port(broker);
+                let address = host_port(self.machines.iter().find(|it| it.id == broker)?.host);
                 NodeConnection::connect(&self.env, &address, "", REQUEST_TIMEOUT_MS).await.ok()?
             }
         };
@@ -247,6 +248,18 @@ impl Clients {
         batch: Bytes,
         acks: i16,
     ) -> Option<Result<Offset, ErrorCode>> {
+        self.append_as(None, route, id, batch, acks).await
+    }
+
+    /// The same for a producer that may have a transactional id.
+    pub async fn append_as(
+        &self,
+        transactional_id: Option<Str>,
+        route: &mut Route,
+        id: TopicPartition,
+        batch: Bytes,
+        acks: i16,
+    ) -> Option<Result<Offset, ErrorCode>> {
         let partition =
             ProduceRequestPartition { index: id.partition, records: Some(batch.into()) };
         let topic = ProduceRequestTopic {
@@ -256,7 +269,7 @@ impl Clients {
         };
         let (timeout_ms, topic_data) =
             (i32::try_from(REQUEST_TIMEOUT_MS * 3 / 4).ok()?, vec![topic]);
-        let request = ProduceRequest { acks, timeout_ms, topic_data, ..Default::default() };
+        let request = ProduceRequest { transactional_id, acks, timeout_ms, topic_data };
         let leader = self.find_leader(route, id).await?;
         let response = self.call(route, leader, &request).await?;
         let result = &response.responses[0].partition_responses[0];

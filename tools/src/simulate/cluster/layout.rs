@@ -1,5 +1,7 @@
 //! Which nodes a cluster has, and the settings that all of them share.
 
+use std::collections::BTreeMap;
+
 use millrace::cluster::connection::HostPort;
 use millrace_engine::types::NodeId;
 
@@ -21,6 +23,7 @@ const COMBINED_INTERVAL: u64 = 5;
 /// The node id of the first controller that is no broker.
 const FIRST_CONTROLLER: NodeId = 101;
 
+#[derive(Clone)]
 pub struct Layout {
     pub brokers: Vec<NodeId>,
     pub controllers: Vec<NodeId>,
@@ -28,6 +31,8 @@ pub struct Layout {
     pub spare: Option<NodeId>,
     /// Whether the controllers are `controller.quorum.voters`, or else `controller.quorum.bootstrap.servers`.
     is_static: bool,
+    /// The nodes whose addresses do not end with their ids.
+    pub hosts: BTreeMap<NodeId, NodeId>,
 }
 
 impl Layout {
@@ -51,7 +56,25 @@ impl Layout {
             controllers: (first..first + count).collect(),
             spare,
             is_static: spare.is_none() && rng.chance_percent(50),
+            hosts: BTreeMap::new(),
         }
+    }
+
+    /// Three controllers, on the first brokers or on machines of their own.
+    pub fn with_three_voters(brokers: NodeId, is_combined: bool, rng: &Rng) -> Self {
+        let first = if is_combined { 1 } else { FIRST_CONTROLLER };
+        Self {
+            brokers: (1..=brokers).collect(),
+            controllers: (first..first + 3).collect(),
+            spare: None,
+            is_static: rng.chance_percent(50),
+            hosts: BTreeMap::new(),
+        }
+    }
+
+    /// The number with which the address of a node ends.
+    pub fn host(&self, id: NodeId) -> NodeId {
+        self.hosts.get(&id).copied().unwrap_or(id)
     }
 
     /// All nodes, the brokers first.
@@ -69,13 +92,13 @@ impl Layout {
     }
 
     pub fn bootstrap_servers(&self) -> Vec<HostPort> {
-        self.founders().map(controller_host_port).collect()
+        self.founders().map(|id| controller_host_port(self.host(id))).collect()
     }
 
     /// The part of `server.properties` that gives a node its roles and its controllers.
     pub fn properties(&self, id: NodeId) -> String {
-        let broker = format!("PLAINTEXT://{}", host_port(id));
-        let controller = format!("{CONTROLLER_LISTENER}://{}", controller_host_port(id));
+        let broker = format!("PLAINTEXT://{}", host_port(self.host(id)));
+        let controller = format!("{CONTROLLER_LISTENER}://{}", controller_host_port(self.host(id)));
         let (roles, listeners) = match (self.brokers.contains(&id), self.controllers.contains(&id))
         {
             (true, true) => ("broker,controller", format!("{broker},{controller}")),
@@ -84,8 +107,8 @@ impl Layout {
         };
         let name = if self.is_static { "voters" } else { "bootstrap.servers" };
         let entry = |id: NodeId| match self.is_static {
-            true => format!("{id}@{}", controller_host_port(id)),
-            false => controller_host_port(id).to_string(),
+            true => format!("{id}@{}", controller_host_port(self.host(id))),
+            false => controller_host_port(self.host(id)).to_string(),
         };
         let controllers = self.founders().map(entry).collect::<Vec<_>>().join(",");
         let join =

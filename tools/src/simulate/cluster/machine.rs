@@ -75,12 +75,14 @@ struct Process {
 
 pub struct Machine {
     pub id: NodeId,
+    /// The end of its address.
+    pub host: NodeId,
     pub is_broker: bool,
     pub sim: Sim,
-    log_dirs: &'static [&'static str],
+    pub log_dirs: &'static [&'static str],
     /// The shards of a large machine. Others get a small random number at each start.
     many_shards: Option<u64>,
-    wal_dirs: Vec<&'static str>,
+    pub wal_dirs: Vec<&'static str>,
     /// The machine's clock at the start of the simulation.
     clock_start: Cell<u64>,
     process: RefCell<Option<Process>>,
@@ -102,12 +104,17 @@ pub struct Machine {
     pub has_share_groups: Cell<bool>,
     /// The same for [`tiering`].
     pub has_store: Cell<bool>,
+    /// The arguments of `--override` for its next start.
+    pub overrides: RefCell<Vec<String>>,
+    /// Whether an operator has given its node a reason to stop.
+    pub may_be_refused: Cell<bool>,
 }
 
 impl Machine {
-    pub fn new(id: NodeId, is_broker: bool, seed: u64, wire: &Rc<Wire>) -> Self {
-        let sim = Sim::new(seed);
-        sim.attach(wire, address(id));
+    pub fn new(id: NodeId, layout: &Layout, seed: u64, wire: &Rc<Wire>) -> Self {
+        let (sim, host, is_broker) =
+            (Sim::new(seed), layout.host(id), layout.brokers.contains(&id));
+        sim.attach(wire, address(host));
         let (log_dirs, many_shards) = match seed % 24 {
             _ if !is_broker => (&LOG_DIRS[..1], None),
             12 => (&THREE_LOG_DIRS[..], Some(31)),
@@ -120,6 +127,7 @@ impl Machine {
         let wal_dir_count = if has_wal_dirs { log_dirs.len() } else { 0 };
         let machine = Self {
             id,
+            host,
             is_broker,
             clock_start: Cell::new(sim.now().0),
             sim,
@@ -137,6 +145,8 @@ impl Machine {
             moves: Cell::default(),
             has_share_groups: Cell::default(),
             has_store: Cell::default(),
+            overrides: RefCell::default(),
+            may_be_refused: Cell::default(),
         };
         machine.create_wal_dirs();
         machine.clock_start.set(machine.sim.now().0);
@@ -184,24 +194,30 @@ impl Machine {
     pub fn start(&self, layout: &Layout, history: &Rc<History>, relay: &Rc<Relay>) {
         self.has_disk_fault.set(self.is_broker && self.is_disk_full.get());
         self.has_lost_power.set(false);
-        let (host, rng) = (HostEnvironment { cores: 1, host_name: None }, &history.context.rng);
-        let mut properties = format!("{}\n{}", layout.properties(self.id), self.properties(rng));
-        if self.has_store.get() {
-            properties += &tiering::properties(layout.brokers.len(), rng);
-        }
-        let mut config = load(properties.as_bytes(), &[], &host).expect("valid").config;
+        let rng = &history.context.rng;
+        let mut config = self.config(layout, &self.overrides.borrow(), rng);
         tiering::shrink(&mut config, rng);
         let config = Arc::new(config);
         if config.controller.is_none() {
             return self.start_broker(config, None, rng);
         }
         self.waiting_broker.replace(self.is_broker.then(|| Arc::clone(&config)));
-        self.controller.replace(Some(ControllerProcess::start(&self.sim, config, history, relay)));
+        self.controller.replace(Some(ControllerProcess::start(self, config, history, relay)));
+    }
+
+    /// Loads `server.properties`.
+    pub fn config(&self, layout: &Layout, overrides: &[String], rng: &Rng) -> BrokerConfig {
+        let mut properties = format!("{}\n{}", layout.properties(self.id), self.properties(rng));
+        if self.has_store.get() {
+            properties += &tiering::properties(layout.brokers.len(), rng);
+        }
+        let host = HostEnvironment { cores: 1, host_name: None };
+        load(properties.as_bytes(), overrides, &host).expect("valid").config
     }
 
     /// Starts the engine and the server.
     fn start_broker(&self, config: Arc<BrokerConfig>, cluster_id: Option<String>, rng: &Rng) {
-        let addresses = vec![("PLAINTEXT".to_owned(), SocketAddr::new(address(self.id), PORT))];
+        let addresses = vec![("PLAINTEXT".to_owned(), SocketAddr::new(address(self.host), PORT))];
         let (mut server, _) = ServerTemplate::new(config, addresses, u32::MAX);
         if self.has_store.get() {
             server = server.with_store(Arc::new(tiering::open_store));

@@ -7,7 +7,8 @@
 //! * [`clients`], [`admin`]: clients, which compare everything with the expected state in [`super::model`]; [`replicas`]: compares the
 //!   replicas at the end.
 //! * [`transactions`]: transactional clients, whose history is checked at the end; [`members`]: a consumer group.
-//! * [`share`]: runs with a share group in the place of these clients; [`tiering`]: runs with tiered topics.
+//! * [`share`]: runs with a share group in the place of these clients; [`tiering`]: runs with tiered topics; [`recoveries`]: runs
+//!   with an operator.
 
 mod admin;
 mod clients;
@@ -18,6 +19,7 @@ mod machine;
 mod members;
 mod network;
 pub mod quorum;
+pub mod recoveries;
 mod replicas;
 pub mod scenarios;
 pub mod share;
@@ -53,6 +55,7 @@ use scenarios::{SCENARIOS, Scenario};
 use super::context::SimContext;
 use super::incarnation::RunStats;
 use super::model::PartitionKey;
+use super::rng::Rng;
 use super::shrink::Workload;
 use super::{Outcome, run_catching_panics};
 
@@ -74,11 +77,15 @@ const PRODUCERS_PER_PARTITION: u16 = 2;
 /// The idempotent producers do not ask for their ids. The controllers never hand out so many.
 const PRODUCER_ID_MIN: ProducerId = 1 << 40;
 
+/// The clusters on one wire. They share the time.
+type Site = Rc<RefCell<Vec<Rc<Cluster>>>>;
+
 /// A simulated cluster.
 pub struct Cluster {
     context: Rc<SimContext>,
     layout: Layout,
     wire: Rc<Wire>,
+    site: Site,
     /// Those of brokers and controllers.
     machines: Rc<[Machine]>,
     /// The machine of the clients, which never fails.
@@ -111,20 +118,31 @@ pub fn run(seed: u64, is_verbose: bool) -> Outcome {
 
 /// The same. Also returns which failures have happened.
 fn run_and_count(seed: u64, is_verbose: bool) -> (Outcome, Coverage) {
-    simulate(seed, is_verbose, |cluster| cluster.run(seed))
+    simulate(seed, is_verbose, Layout::random, |cluster| cluster.run(seed))
 }
 
-fn simulate(seed: u64, is_verbose: bool, run: impl FnOnce(&Cluster)) -> (Outcome, Coverage) {
+fn simulate(
+    seed: u64,
+    is_verbose: bool,
+    layout: fn(u64, &Rng) -> Layout,
+    run: impl FnOnce(&Rc<Cluster>),
+) -> (Outcome, Coverage) {
     let context = SimContext::new(seed, is_verbose, Workload::default(), None);
-    let cluster = Cluster::new(seed, Rc::clone(&context));
+    let layout = layout(seed, &context.rng);
+    let cluster = Cluster::new(seed, Rc::clone(&context), layout, Wire::new(seed), Site::default());
+    // Each scenario runs with and without one.
+    if (seed / SCENARIOS).is_multiple_of(UNFLUSHED_INTERVAL) {
+        context.rng.choose(cluster.brokers()).iter().for_each(|it| it.is_durable.set(false));
+    }
     let outcome = run_catching_panics(&cluster.outside.sim, &context, |stats| {
         run(&cluster);
         *stats = *cluster.stats.borrow();
     });
-    let hashes = cluster.machines.iter().map(|machine| machine.sim.trace_hash());
+    let clusters = cluster.site.take();
+    let hashes = clusters.iter().flat_map(|it| it.machines.iter()).map(|it| it.sim.trace_hash());
     let trace_hash = hashes.fold(outcome.trace_hash, |all, hash| all.rotate_left(7) ^ hash);
     // Tasks and packets refer to what contains them.
-    cluster.all_machines().for_each(|machine| machine.crash(Crash::Kill));
+    clusters.iter().flat_map(|it| it.all_machines()).for_each(|it| it.crash(Crash::Kill));
     cluster.wire.clear();
     (Outcome { trace_hash, simulated_ns: cluster.now().0, ..outcome }, cluster.coverage.take())
 }
@@ -135,19 +153,19 @@ pub fn replay_arguments(seed: u64) -> String {
 }
 
 impl Cluster {
-    fn new(seed: u64, context: Rc<SimContext>) -> Self {
-        let (layout, wire) = (Layout::random(seed, &context.rng), Wire::new(seed));
+    fn new(
+        seed: u64,
+        context: Rc<SimContext>,
+        layout: Layout,
+        wire: Rc<Wire>,
+        site: Site,
+    ) -> Rc<Self> {
         let machine = |id: NodeId| {
             let seed = seed.wrapping_mul(31).wrapping_add(u64::from(id.unsigned_abs()));
-            Machine::new(id, layout.brokers.contains(&id), seed, &wire)
+            Machine::new(id, &layout, seed, &wire)
         };
         let (machines, outside): (Rc<[Machine]>, _) =
             (layout.nodes().map(machine).collect(), machine(CLIENTS));
-        // Each scenario runs with and without one.
-        if (seed / SCENARIOS).is_multiple_of(UNFLUSHED_INTERVAL) {
-            let chosen = context.rng.choose(&machines[..layout.brokers.len()]);
-            chosen.iter().for_each(|machine| machine.is_durable.set(false));
-        }
         let (history, coverage) = (Rc::new(History::new(Rc::clone(&context))), Rc::default());
         let (env, servers) = (outside.sim.env(0), layout.bootstrap_servers());
         let timeouts =
@@ -164,22 +182,26 @@ impl Cluster {
             is_ending: Cell::new(false),
             running_producers: Cell::new(0),
         });
-        Self {
+        let now = site.borrow().first().map(|first| first.now()).unwrap_or_default();
+        let cluster = Rc::new(Self {
             relay: Rc::new(Relay::new(Rc::clone(&context), Rc::clone(&coverage))),
             context,
             layout,
             wire,
+            site,
             machines,
             outside,
             clients,
             history,
             voter_changes: VoterChanges::default(),
             targets: RefCell::default(),
-            now: Cell::default(),
+            now: Cell::new(now),
             failures: RefCell::default(),
             coverage,
             stats: RefCell::default(),
-        }
+        });
+        cluster.site.borrow_mut().push(Rc::clone(&cluster));
+        cluster
     }
 
     fn now(&self) -> Nanos {
@@ -222,7 +244,7 @@ impl Cluster {
         self.stats.borrow_mut().crashes += u64::from(self.now() > Nanos::default());
         self.context.trace(|| format!("{:?}: node {id} starts", self.now()));
         self.stats.borrow_mut().incarnations += 1;
-        self.relay.note_start(id);
+        self.relay.note_start(machine.host);
         machine.start(&self.layout, &self.history, &self.relay);
     }
 
@@ -348,19 +370,33 @@ impl Cluster {
         false
     }
 
+    /// Runs a client until it has its result. Returns `None` if that takes too long.
+    fn finish<T: 'static>(&self, task: impl Future<Output = T> + 'static) -> Option<T> {
+        let result = Rc::new(RefCell::new(None));
+        let slot = Rc::clone(&result);
+        self.clients.env.spawn(async move {
+            let output = task.await;
+            slot.replace(Some(output));
+        });
+        self.run_until(RECOVERY_MS_MAX, || result.borrow().is_some());
+        result.take()
+    }
+
     /// Lets all machines run until something else may happen.
     fn step(&self, end: Nanos) {
-        let now = self.now();
-        let machines = self.all_machines().filter_map(Machine::next_event);
+        let (now, site) = (self.now(), self.site.borrow());
+        let machines = site.iter().flat_map(|it| it.all_machines()).filter_map(Machine::next_event);
         let failures = self.failures.borrow().as_ref().and_then(Failures::next_event);
         let events = machines.chain(failures).chain(self.wire.next_arrival());
         let next = events.min().unwrap_or(end).min(now.plus_ms(5)).min(end);
         let now = next.max(Nanos(now.0 + STEP_NS));
-        self.now.set(now);
+        site.iter().for_each(|cluster| cluster.now.set(now));
         self.wire.run_until(now);
-        for machine in self.all_machines() {
-            machine.run_until(now);
-            self.supervise(machine);
+        for cluster in site.iter() {
+            for machine in cluster.all_machines() {
+                machine.run_until(now);
+                cluster.supervise(machine);
+            }
         }
         let failures = self.failures.take();
         if let Some(mut failures) = failures {
@@ -375,6 +411,10 @@ impl Cluster {
         let is_clean = match machine.supervise(self.now(), &self.history) {
             Ok(None) => return,
             Ok(Some(is_clean)) => is_clean,
+            Err(error) if machine.may_be_refused.get() => {
+                self.context.trace(|| format!("{:?}: {error}", self.now()));
+                return machine.crash(Crash::Kill);
+            }
             Err(error) => return self.context.fail(error),
         };
         self.context

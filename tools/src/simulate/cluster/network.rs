@@ -15,7 +15,7 @@ pub const CONTROLLER_PORT: u16 = 9093;
 /// The port on which a controller listens, behind its relay.
 pub const BEHIND_RELAY_PORT: u16 = 9094;
 
-/// The address of a node's machine. It ends with the node id.
+/// The address of a machine. It usually ends with the id of its node.
 pub fn address(node: NodeId) -> IpAddr {
     Ipv4Addr::new(10, 0, 0, u8::try_from(node).expect("node ids are small")).into()
 }

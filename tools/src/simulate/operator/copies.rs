@@ -9,10 +9,10 @@ use millrace_engine::shard::event::CheckpointFile;
 use millrace_engine::storage::write::checkpoint_files::offsets_file_name;
 
 use super::Operator;
-use super::mirror::Mirror;
 use crate::backup::{self, Options, Summary};
 use crate::simulate::broker::LOG_DIRS;
 use crate::simulate::incarnation::run_steps;
+use crate::simulate::mirror::Mirror;
 use crate::simulate::model::Model;
 use crate::simulate::wal_dirs::WAL_DIRS;
 

@@ -1,10 +1,9 @@
 //! An operator who works on a single node between its incarnations, as the manual describes it, and with the tools that users run.
 //!
 //! * `repairs`: corrupt records, lost WAL volumes, and changes of the log directories.
-//! * `copies`: backups and copies of volumes. `mirror`: the simulated disk as real files.
+//! * `copies`: backups and copies of volumes.
 
 mod copies;
-mod mirror;
 mod repairs;
 
 use std::io;

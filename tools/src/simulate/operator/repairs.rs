@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use millrace_engine::io::sim::{FileCopy, TreeCopy};
 
 use super::Operator;
-use super::mirror::Mirror;
 use crate::repair::repair_with_seed;
 use crate::simulate::batch::{NO_BATCH, RECORDS_AT, parse_batches};
+use crate::simulate::mirror::Mirror;
 use crate::simulate::model::PartitionKey;
 use crate::wal_dir::detach;
 

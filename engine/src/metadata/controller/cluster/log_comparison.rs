@@ -60,6 +60,10 @@ pub(super) fn choose(
     last_leader: Option<NodeId>,
     allows_loss: bool,
 ) -> Choice {
+    if inject_fault!(TrustLastLeader) && last_leader.is_some() {
+        let last = replicas.iter().find(|it| Some(it.id) == last_leader && it.can_lead);
+        return last.map_or(Choice::NoLeader, |it| Choice::Unclean(it.id));
+    }
     let mut choice = by_majority(replicas);
     if choice == Choice::NoLeader {
         let last = replicas.iter().find(|it| Some(it.id) == last_leader && it.can_lead);

@@ -33,8 +33,9 @@ use super::super::{Cluster, RECOVERY_MS_MAX};
 /// A list that each change extends by an entry of its own, so that no change hides the loss of another. Without a rate it has no effect.
 const SETTING: &str = "leader.replication.throttled.replicas";
 const SETTING_TOPIC: &str = "min-in-sync-1";
-/// The operations of IncrementalAlterConfigs that replace a value, and that extend a list.
+/// The operations of IncrementalAlterConfigs that replace a value, delete it, and extend a list.
 pub(in super::super) const SET: i8 = 0;
+pub(in super::super) const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 /// The types of updates that may raise and lower the level of a feature.
 const UPGRADE: i8 = 1;
@@ -152,15 +153,9 @@ impl Clients {
 
 impl Cluster {
     /// Makes a change while nothing fails.
-    fn change<R: Request + 'static>(&self, request: R) -> Option<R::Response> {
-        let (clients, result) = (Rc::clone(&self.clients), Rc::new(RefCell::new(None)));
-        let slot = Rc::clone(&result);
-        self.clients.env.spawn(async move {
-            let response = clients.controllers.call(&request).await;
-            slot.replace(Some(response));
-        });
-        self.run_until(RECOVERY_MS_MAX, || result.borrow().is_some());
-        match result.take() {
+    pub fn change<R: Request + 'static>(&self, request: R) -> Option<R::Response> {
+        let clients = Rc::clone(&self.clients);
+        match self.finish(async move { clients.controllers.call(&request).await }) {
             Some(Ok(response)) if is_success(&response) => return Some(response),
             other => self.context.fail(format!("{} fails without a reason: {other:?}", R::API)),
         }

@@ -12,12 +12,13 @@ use millrace::protocol::messages::fetch::{FetchRequestPartition, FetchRequestTop
 use millrace_controller::{Quorum, QuorumSettings, QuorumStatus};
 use millrace_engine::io::Env;
 use millrace_engine::io::notify::Notify;
-use millrace_engine::io::sim::{Sim, SimEnv};
+use millrace_engine::io::sim::SimEnv;
 use millrace_engine::metadata::snapshot_schedule::SnapshotSettings;
 use millrace_engine::types::{NodeId, ShardId, Uuid};
 
 use super::super::super::rng::Rng;
 use super::super::layout::CONTROLLER_LISTENER;
+use super::super::machine::Machine;
 use super::super::network::{BEHIND_RELAY_PORT, address};
 use super::history::History;
 use super::relay::Relay;
@@ -40,13 +41,13 @@ pub struct ControllerProcess {
 impl ControllerProcess {
     /// Starts a controller as the launcher does.
     pub fn start(
-        sim: &Sim,
+        machine: &Machine,
         config: Arc<BrokerConfig>,
         history: &Rc<History>,
         relay: &Rc<Relay>,
     ) -> Rc<Self> {
-        let (id, env) = (config.node_id, sim.env(CONTROLLER_THREAD));
-        let bound = SocketAddr::new(address(id), BEHIND_RELAY_PORT);
+        let (id, host, env) = (machine.id, machine.host, machine.sim.env(CONTROLLER_THREAD));
+        let bound = SocketAddr::new(address(host), BEHIND_RELAY_PORT);
         let addresses = vec![(CONTROLLER_LISTENER.to_owned(), bound)];
         let template =
             ControllerTemplate::new(config, addresses, u32::MAX).expect("it has this role");
@@ -60,7 +61,7 @@ impl ControllerProcess {
                 Ok(running) => running,
                 Err(error) => return drop(process.failure.replace(Some(error.to_string()))),
             };
-            env.spawn(relay.accept(env.clone(), id));
+            env.spawn(relay.accept(env.clone(), host));
             env.spawn(Rc::clone(&process).watch(id, running.quorum.clone(), history));
             process.stop.notified().await;
             running.stop().await;
@@ -88,7 +89,8 @@ impl ControllerProcess {
             if let Some(served) = fetch_high_watermark(quorum, &status).await {
                 history.check_high_watermark(id, epoch, served);
             }
-            if high_watermark != seen.high_watermark {
+            // A node that has discarded its log to join a quorum keeps only the users of its old metadata.
+            if high_watermark != seen.high_watermark && high_watermark > 0 {
                 history.check_controller(id, &quorum.image());
             }
             if let Some(cluster_id) = &status.cluster_id {

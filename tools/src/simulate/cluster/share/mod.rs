@@ -31,6 +31,7 @@ use super::super::Outcome;
 use super::admin::OFFSETS_PARTITIONS;
 use super::clients::{Clients, Route};
 use super::coverage::Coverage;
+use super::layout::Layout;
 use super::{
     COORDINATOR_LOG_CONFIGS, Cluster, PARTITIONS_PER_TOPIC, RECOVERY_MS_MAX, Runs, simulate,
 };
@@ -84,7 +85,7 @@ pub const RUNS: Runs<Situation> = Runs { run, replay_arguments };
 /// Runs a cluster until it has recovered from all failures, and the group has finished all records.
 pub fn run(seed: u64, is_verbose: bool) -> (Outcome, Coverage<Situation>) {
     let situations = Rc::default();
-    let (outcome, _) = simulate(seed, is_verbose, |cluster| {
+    let (outcome, _) = simulate(seed, is_verbose, Layout::random, |cluster| {
         cluster.run_share_group(seed, &situations);
     });
     (outcome, situations.take())

@@ -5,13 +5,13 @@
 //! * [`scenarios`]: failures that come before the random ones; [`situations`]: counts what has happened.
 //! * [`uploads`]: checks each deletion of local segments; [`settled`]: checks both tiers in the end.
 
-mod expected;
+pub(super) mod expected;
 pub(super) mod node;
 mod readers;
 mod scenarios;
 mod settled;
 pub mod situations;
-mod store;
+pub(super) mod store;
 mod topics;
 mod uploads;
 mod writers;
@@ -30,6 +30,7 @@ use super::super::Outcome;
 use super::admin::OFFSETS_PARTITIONS;
 use super::clients::Clients;
 use super::coverage::Coverage;
+use super::layout::Layout;
 use super::{COORDINATOR_LOG_CONFIGS, Cluster, RECOVERY_MS_MAX, Runs, SCENARIO_PAUSE_MS, simulate};
 use expected::{Batch, ExpectedLog};
 use situations::Situation;
@@ -37,16 +38,16 @@ use store::{Bucket, FAULTS};
 use topics::Policy;
 use uploads::Uploads;
 
-const KEY_PREFIX: &str = "cluster/";
+pub(super) const KEY_PREFIX: &str = "cluster/";
 /// How often the topics and the disks are inspected. Milliseconds.
 const WATCH_INTERVAL_MS: u64 = 40;
 /// The longest time for which a random fault of the store lasts. Milliseconds.
 const FAULT_MS_MAX: u64 = 1_000;
 
 /// What the store, the clients and the checks share.
-struct TieredRun {
+pub(super) struct TieredRun {
     clients: Rc<Clients>,
-    bucket: Bucket,
+    pub bucket: Bucket,
     uploads: Uploads,
     /// Also those of deleted topics.
     logs: RefCell<BTreeMap<TopicPartition, Rc<ExpectedLog>>>,
@@ -68,7 +69,7 @@ pub const RUNS: Runs<Situation> = Runs { run, replay_arguments };
 /// Runs a cluster until it has recovered from all failures, and its uploads and deletions have ended.
 pub fn run(seed: u64, is_verbose: bool) -> (Outcome, Coverage<Situation>) {
     let mut shared = None;
-    let (outcome, _) = simulate(seed, is_verbose, |cluster| {
+    let (outcome, _) = simulate(seed, is_verbose, Layout::random, |cluster| {
         cluster.run_tiered(seed, shared.insert(TieredRun::new(&cluster.clients)));
     });
     (outcome, shared.map(|run| run.situations.take()).unwrap_or_default())
@@ -82,7 +83,6 @@ pub fn replay_arguments(seed: u64) -> String {
 impl Cluster {
     /// Runs with even seeds have transactions.
     fn run_tiered(&self, seed: u64, run: &Rc<TieredRun>) -> Option<()> {
-        node::CURRENT_RUN.set(Rc::downgrade(run));
         self.machines.iter().for_each(|machine| machine.has_store.set(true));
         self.set_wall_clocks(self.clients.env.wall_ms());
         self.start(seed)?;
@@ -120,10 +120,21 @@ impl Cluster {
 }
 
 impl TieredRun {
-    fn new(clients: &Rc<Clients>) -> Rc<Self> {
+    /// Creates the store of all clusters that this thread simulates.
+    pub fn new(clients: &Rc<Clients>) -> Rc<Self> {
         let (bucket, uploads, logs, latest_wall_ms, is_recovered, situations) = Default::default();
         let clients = Rc::clone(clients);
-        Rc::new(Self { clients, bucket, uploads, logs, latest_wall_ms, is_recovered, situations })
+        let run = Rc::new(Self {
+            clients,
+            bucket,
+            uploads,
+            logs,
+            latest_wall_ms,
+            is_recovered,
+            situations,
+        });
+        node::CURRENT_RUN.set(Rc::downgrade(&run));
+        run
     }
 
     fn count(&self, situation: Situation) {

@@ -156,7 +156,7 @@ impl TieredRun {
     }
 
     /// Returns `None` after any error.
-    pub async fn list_offset(
+    pub(super) async fn list_offset(
         &self,
         route: &mut Route,
         id: TopicPartition,

@@ -38,11 +38,11 @@ pub struct Bucket {
     /// Requests with a fault that have yet to take effect.
     pub late_requests: Cell<u64>,
     deleted_keys: RefCell<BTreeSet<String>>,
-    writes: Cell<u64>,
+    pub writes: Cell<u64>,
 }
 
 #[derive(Clone)]
-pub struct SimStore(pub Rc<TieredRun>);
+pub(super) struct SimStore(pub Rc<TieredRun>);
 
 struct SimUpload {
     store: SimStore,
@@ -95,7 +95,7 @@ impl TieredRun {
         self.bucket.objects.borrow().get(key).cloned().ok_or_else(missing)
     }
 
-    fn write_object(&self, key: &str, bytes: Bytes) -> Version {
+    pub fn write_object(&self, key: &str, bytes: Bytes) -> Version {
         self.trace(|| format!("the store writes {key}"));
         let bucket = &self.bucket;
         if is_of_segment(key) {
@@ -135,7 +135,7 @@ impl TieredRun {
 
 /// Whether this is neither the owner of the bucket nor a checkpoint.
 fn is_of_segment(key: &str) -> bool {
-    !key.strip_prefix(KEY_PREFIX).is_some_and(|rest| rest.starts_with("millrace/"))
+    !key.contains("/millrace/")
 }
 
 impl Store for SimStore {

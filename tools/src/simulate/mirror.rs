@@ -1,5 +1,6 @@
 //! Shows the simulated disk in a temporary directory, so that the tools that users run can work on it.
 
+use std::cell::RefCell;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -8,6 +9,22 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use millrace_engine::io::sim::{FileCopy, Sim, TreeCopy};
 use millrace_engine::log::meta_properties::{META_PROPERTIES, MetaProperties};
+
+use super::rng::Rng;
+
+thread_local! {
+    static TOOL_RNG: RefCell<Option<Rng>> = const { RefCell::new(None) };
+}
+
+/// Makes the ids that tools generate on this thread follow from a seed, so that a run can be repeated.
+pub fn seed_tools(seed: u64) {
+    TOOL_RNG.set(Some(Rng::new(seed)));
+}
+
+/// The next random number of a tool, if a simulation runs it.
+pub fn seeded_random() -> Option<u64> {
+    TOOL_RNG.with_borrow(|rng| Some(rng.as_ref()?.below(u64::MAX)))
+}
 
 /// A directory that is removed when this is dropped.
 pub struct Mirror {

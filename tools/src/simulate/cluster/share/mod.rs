@@ -130,6 +130,8 @@ impl Cluster {
         self.fail_randomly(PAUSE_MS_MIN)?;
         transactions.inspect(|transactions| self.check_transactions(transactions));
         self.drain(&group);
+        self.feed_idle_members(&group);
+        self.drain(&group);
         group.is_stopped.set(true);
         self.run_until(RECOVERY_MS_MAX, || group.requests_in_flight.get() == 0).then_some(())?;
         self.context.check(self.read_share_logs(&group).and_then(|()| group.check()));

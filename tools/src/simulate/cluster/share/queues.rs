@@ -134,7 +134,7 @@ impl ShareClients {
         }
     }
 
-    fn random_batch(&self) -> Bytes {
+    pub(super) fn random_batch(&self) -> Bytes {
         let rng = &self.clients.context.rng;
         let mut builder = BatchBuilder::new(BatchOptions::default());
         for _ in 0..=rng.below(BATCH_RECORDS_MAX) {

@@ -1,15 +1,24 @@
 //! Failures that hit a share group while it works at full speed. Random failures leave it little time for that.
 
+use std::rc::Rc;
+
 use millrace_engine::io::sim::FaultRule;
 use millrace_engine::metadata::controller::topic_name::SHARE_GROUP_STATE;
 use millrace_engine::types::TopicPartition;
 
 use super::super::Cluster;
+use super::super::clients::{ALL_REPLICAS, Route};
 use super::super::coverage::FailureKind;
 use super::super::layout::SESSION_MS;
 use super::super::machine::{Crash, REQUEST_TIMEOUT_MS};
 use super::super::scenarios::{STEP_MS_MAX, stall};
+use super::queues::Removal;
 use super::{LOCK_MS, ShareClients};
+
+/// How many batches idle members get.
+const LONE_BATCHES: usize = 6;
+/// A member may have to join the group again first. Milliseconds.
+const DELIVERY_MS_MAX: u64 = 3 * LOCK_MS;
 
 impl Cluster {
     /// Runs all scenarios, beginning with any of them.
@@ -35,6 +44,28 @@ impl Cluster {
             self.recover();
             self.wait(rng.between(LOCK_MS / 2, LOCK_MS * 2));
         }
+    }
+
+    /// Appends one batch at a time while all members wait. Only the commit of that batch can wake them.
+    pub(super) fn feed_idle_members(&self, group: &Rc<ShareClients>) -> Option<()> {
+        let queues = group.queues.values().filter(|queue| queue.removal == Removal::Never);
+        for queue in queues.cycle().take(LONE_BATCHES) {
+            // The timer for the locks of the last batch would wake them too.
+            self.wait(LOCK_MS);
+            let (clients, id, batch) = (Rc::clone(&self.clients), queue.id, group.random_batch());
+            let append =
+                async move { clients.append(&mut Route::default(), id, batch, ALL_REPLICAS).await };
+            let Some(Ok(offset)) = self.finish(append)? else { continue };
+            if !self
+                .run_until(DELIVERY_MS_MAX, || queue.history.borrow().events.contains_key(&offset))
+            {
+                group.report(format!(
+                    "the members that wait for {queue} do not get offset {offset}"
+                ));
+                return None;
+            }
+        }
+        Some(())
     }
 
     fn change_leaders(&self, partitions: &[TopicPartition]) {

@@ -283,7 +283,8 @@ impl SessionClient {
             member_id: Some(self.member.id.clone()),
             share_session_epoch: self.epoch,
             max_wait_ms: limit(WAIT_MS),
-            min_bytes: if rng.chance_percent(10) { random(4_000) } else { limit(1) },
+            // A member that changes its minimum looks for records, which would hide a lost wake-up in the end.
+            min_bytes: if self.group.is_disturbed(10) { random(4_000) } else { limit(1) },
             max_bytes: if rng.chance_percent(30) { random(8_000) } else { limit(1 << 20) },
             max_records: random(200),
             batch_size: random(200),

@@ -82,7 +82,6 @@ struct Written {
     new: NewSegment,
     /// Whether later transactions have to be recovered again.
     needs_recovery: bool,
-    corrupt: Vec<CorruptRange>,
 }
 
 impl<E: Env> Storage<E> {
@@ -201,11 +200,10 @@ impl<E: Env> SegmentRepair<E> {
         if prepared.is_err() {
             remove_cleaned_files(storage, dir, self.base_offset).await;
         }
-        let (Written { new, needs_recovery, corrupt }, mut metadata, _turn) = prepared?;
+        let (Written { new, needs_recovery }, mut metadata, _turn) = prepared?;
         metadata.gaps_end = metadata.gaps_end.max(deleted_end);
         let segment = new.segment;
         replace_segments(storage, dir, metadata, &[plan.segment], new).await?;
-        storage.0.corrupt_ranges.add(dir, self.base_offset, corrupt);
         Ok(RepairedSegment { segment, needs_recovery })
     }
 
@@ -302,8 +300,7 @@ impl<E: Env> SegmentRepair<E> {
         if needs_recovery && lacks_batches {
             return Err(self.failure("a part stays missing, and later transactions are in doubt"));
         }
-        let corrupt = std::mem::take(&mut output.corrupt);
-        Ok(Written { new: self.finish(output, rules.end_offset).await?, needs_recovery, corrupt })
+        Ok(Written { new: self.finish(output, rules.end_offset).await?, needs_recovery })
     }
 
     /// The first batches of `wanted`, from any replica that has them.
@@ -430,7 +427,7 @@ impl<E: Env> SegmentRepair<E> {
         let index = has_index.then(|| AbortedTransaction::encode_index(&aborted));
         let segment = output.writer.finish(end_offset, index).await?;
         let transaction_pages = has_index.then(|| IndexPage::all_of(&aborted));
-        Ok(NewSegment { segment, transaction_pages, is_compacted: false })
+        Ok(NewSegment { segment, transaction_pages, is_compacted: false, corrupt: output.corrupt })
     }
 
     /// Makes the next recovery scan the log from the new segment on, also after a crash: that segment gets an invalid index, and the later

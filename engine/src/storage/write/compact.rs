@@ -229,7 +229,10 @@ impl<E: Env> LogCleaner<'_, E> {
         let entries = transaction_index.as_deref().and_then(AbortedTransaction::parse_index);
         let transaction_pages = entries.as_deref().map(IndexPage::all_of);
         let segment = writer.finish(next_offset, transaction_index).await?;
-        Ok((rewrite, NewSegment { segment, transaction_pages, is_compacted: true }))
+        Ok((
+            rewrite,
+            NewSegment { segment, transaction_pages, is_compacted: true, corrupt: Vec::new() },
+        ))
     }
 
     /// Reads a segment in chunks. `visit` gets its batches on another thread. After each chunk, `on_chunk` returns the number of

@@ -6,6 +6,7 @@
 
 use super::cleaned_segment::{REPLACED_KINDS, cleaned_path, remove_cleaned_files};
 use crate::io::Env;
+use crate::log::corruption::CorruptRange;
 use crate::log::file_names::{FileKind, FileState, LogFileName};
 use crate::log::partition_metadata::PartitionMetadata;
 use crate::log::segment::SealedSegment;
@@ -26,6 +27,8 @@ pub(crate) struct NewSegment {
     pub transaction_pages: Option<Vec<IndexPage>>,
     /// Whether it may lack offsets that the log had.
     pub is_compacted: bool,
+    /// The ranges that a repair could not copy, at their new positions.
+    pub corrupt: Vec<CorruptRange>,
 }
 
 /// Puts a complete `.cleaned` segment in the place of consecutive sealed segments. `metadata` is the result of
@@ -37,7 +40,7 @@ pub(crate) async fn replace_segments<E: Env>(
     old: &[SealedSegment],
     new: NewSegment,
 ) -> Result<(), StorageError> {
-    let NewSegment { segment: new, transaction_pages, is_compacted } = new;
+    let NewSegment { segment: new, transaction_pages, is_compacted, corrupt } = new;
     let (first_offset, end_offset) = (new.base_offset, new.next_offset);
     let is_compacted = is_compacted || metadata.is_compacted;
     let metadata =
@@ -61,6 +64,8 @@ pub(crate) async fn replace_segments<E: Env>(
         storage.0.read_cache.evict_segment(dir, old.base_offset);
         storage.0.corrupt_ranges.clear_segment(dir, old.base_offset);
     }
+    // Before the next read, which would take missing records for a gap.
+    storage.0.corrupt_ranges.add(dir, first_offset, corrupt);
     dir.transaction_indexes.remove(first_offset..end_offset);
     if let Some(pages) = transaction_pages {
         dir.transaction_indexes.insert_file(first_offset, pages);

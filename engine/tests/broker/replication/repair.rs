@@ -90,6 +90,8 @@ enum Damage {
     /// A bit in each of two batches of the first segment.
     FlipTwo([usize; 2]),
     Remove(Offset),
+    /// A bit in each of these batches of the first segment, and the whole second segment.
+    FlipAndRemove(&'static [usize]),
 }
 
 /// A node that has had the whole log, and has restarted with this damage.
@@ -121,6 +123,10 @@ fn damaged_with_start(seed: u64, damage: Damage, log_start: Offset) -> Node {
             Damage::Flip(segment) => flip(segment, &[1]).await,
             Damage::FlipTwo(batches) => flip(0, &batches).await,
             Damage::Remove(segment) => env.remove_file(&segment_path(segment)).await.unwrap(),
+            Damage::FlipAndRemove(batches) => {
+                flip(0, batches).await;
+                env.remove_file(&segment_path(4)).await.unwrap();
+            }
         }
         env.sync_dir(segment_path(0).parent().unwrap()).await.unwrap();
         env.sync_dir(Path::new(DIR)).await.unwrap();
@@ -277,6 +283,20 @@ fn a_range_that_no_replica_has_does_not_keep_the_others_corrupt() {
         pass(&node, 2_000);
         expect_intact(&node, "another replica has the rest");
     }
+}
+
+#[test]
+fn missing_records_are_not_skipped_during_a_partial_repair() {
+    let node = damaged(1, Damage::FlipAndRemove(&[1]));
+    assert_eq!(unreadable(&node), [1, 4, 5, 6, 7]);
+    // A repair writes this file after it has replaced the segment.
+    node.sim.add_fault(FaultRule::Every("partition.metadata".to_owned(), Fault::Stall(50_000_000)));
+    connect(&node, log_with_corrupt(4));
+    for _ in 0..500 {
+        assert_eq!(read(&node, 4, Isolation::Uncommitted), Err(ReadError::Corrupt));
+        pass(&node, 10);
+    }
+    assert_eq!(unreadable(&node), [4, 5, 6, 7]);
 }
 
 #[test]

@@ -246,7 +246,9 @@ impl<E: Env> SegmentRepair<E> {
             }
             failures += usize::from(hole.stays);
         }
-        failure.filter(|_| failures == needed).map_or(Ok(holes), Err)
+        // A recovery takes a segment with a gap for a compacted one, and would accept the records that are missing at its end.
+        let leaves_gap = holes.iter().any(|hole| hole.offsets.start < rules.log_start);
+        failure.filter(|_| failures == needed || leaves_gap).map_or(Ok(holes), Err)
     }
 
     /// Writes the files of the new segment.

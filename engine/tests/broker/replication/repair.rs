@@ -300,6 +300,16 @@ fn missing_records_are_not_skipped_during_a_partial_repair() {
 }
 
 #[test]
+fn a_gap_before_the_log_start_does_not_hide_a_missing_segment() {
+    let node = damaged_with_start(1, Damage::FlipAndRemove(&[0, 2]), 1);
+    assert!(unreadable(&node).ends_with(&[4, 5, 6, 7]));
+    connect(&node, log_with_corrupt(4)).log_start.set(1);
+    pass(&node, 2_000);
+    let node = node.crash(true, LEADING);
+    assert!(unreadable(&node).ends_with(&[4, 5, 6, 7]));
+}
+
+#[test]
 fn attempts_that_write_a_segment_in_vain_slow_down_to_one_an_hour() {
     const HOUR_MS: u64 = 3_600_000;
     // Only in the second case does an attempt get far enough to write. Each fetches the corrupt offset once.

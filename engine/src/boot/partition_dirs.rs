@@ -30,7 +30,8 @@ struct PartitionLocation {
 /// they are. Disposes of directories that belong to no partition.
 ///
 /// # Errors
-/// If a log directory cannot be read or changed, or a partition is in two of them and the metadata name neither.
+/// If a log directory cannot be read or changed, or a partition is in two of them, the metadata name neither, and it cannot be copied
+/// from another broker.
 pub(super) async fn locate_partitions<E: Env>(
     start: &Strays<'_, E>,
 ) -> Result<BTreeMap<TopicPartition, Uuid>, BootError> {
@@ -83,6 +84,10 @@ pub(super) async fn locate_partitions<E: Env>(
             let place = named.swap_remove(index);
             strays.append(&mut named);
             named.push(place);
+        }
+        // A replica may have returned to the broker before a disk that hangs had removed it. Nothing shows which directory is the newer one.
+        if named.len() > 1 && partition.can_be_copied_to(settings.node_id) {
+            strays.append(&mut named);
         }
         let mut found = named.into_iter();
         let here = found.next();

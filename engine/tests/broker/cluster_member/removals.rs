@@ -1,6 +1,7 @@
 //! A replica that leaves the metadata is deleted only if the broker has replayed the record that says so.
 
 use millrace_engine::io::sim::{Fault, FaultRule, OpKind};
+use millrace_engine::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
 use millrace_engine::metadata::image::Provenance;
 use millrace_engine::metadata::loader::{LoadedMetadata, MetadataLoader};
 use millrace_engine::metadata::snapshot;
@@ -134,6 +135,34 @@ fn removing_a_quarantine_that_waits_for_space_does_not_fail_the_disk() {
     sim.clear_faults();
     sim.run_until(sim.now().plus_ms(3_000));
     assert!(!client.signals().disks.has_failed(0));
+}
+
+#[test]
+fn replica_in_two_log_directories_is_quarantined_only_if_it_can_be_copied() {
+    let (sim, controllers) =
+        (Sim::new(1), Controllers::new(WITH_DIRECTORIES, DIRECTORY_UNASSIGNED));
+    let log_dirs = vec![PathBuf::from(LOG_DIR), PathBuf::from(SECOND_LOG_DIR)];
+    let both = || EngineSettings { log_dirs: log_dirs.clone(), ..settings(2) };
+    controllers.start(&sim, both(), |_| true).unwrap();
+    sim.kill();
+    for log_dir in &log_dirs {
+        let (env, dir) = (sim.env(0), log_dir.join("t-0"));
+        let create = async move {
+            env.create_dir(&dir).await.unwrap();
+            let text = PartitionMetadata::new(TOPIC, 1).to_text();
+            env.write_file_atomically(&dir.join(PARTITION_METADATA), text.into()).await.unwrap();
+        };
+        sim.run(create).unwrap();
+    }
+    assert!(controllers.start(&sim, both(), |_| true).is_err(), "the replica is in sync");
+    sim.kill();
+    controllers.elect(2, &[2]);
+    controllers.start(&sim, both(), |_| true).unwrap();
+    run_for_a_second(&sim);
+    for log_dir in [LOG_DIR, SECOND_LOG_DIR] {
+        assert!(list(&sim, log_dir).iter().any(|name| name.ends_with("-stray")), "{log_dir}");
+    }
+    assert!(has_replica(&sim));
 }
 
 #[test]

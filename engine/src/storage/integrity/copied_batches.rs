@@ -18,6 +18,14 @@ pub(super) struct Batches {
     pub next_offset: Offset,
 }
 
+impl Batches {
+    /// The offset of their first record, or where the log continues if there is none.
+    pub fn first_offset(&self) -> Offset {
+        let of = |header: &BatchHeader| first_offset(header, &self.bytes[..header.size_bytes()]);
+        self.headers.first().map_or(self.next_offset, of)
+    }
+}
+
 /// What the batches of a segment must be like.
 pub(super) struct SegmentRules<'a> {
     pub epochs: &'a LeaderEpochs,

@@ -20,7 +20,10 @@ use crate::log::file_names::{FileKind, LogFileName};
 use crate::log::scan::StopReason;
 use crate::log::transaction_index::AbortedTransaction;
 use crate::partition::producers::{ProducerSnapshotEntry, ProducerStates};
+use crate::record::batch::BatchHeader;
+use crate::record::builder::empty_batches;
 use crate::record::control::EndTransactionMarker;
+use crate::record::layout::HEADER_BYTES;
 use crate::shard::event::StorageError;
 use crate::shard::replication::repairs::{RepairPlan, RepairedSegment};
 use crate::storage::open_files::log_path;
@@ -173,7 +176,7 @@ impl<E: Env> SegmentRepair<E> {
         let metadata = load_metadata(storage, dir).await?;
         drop(turn);
         let (holes, log_start) = (self.find_holes(plan).await?, plan.log_start);
-        // Deleted records cannot be copied, and leave a gap.
+        // Deleted records cannot be copied, so a copy may begin after the start of its hole.
         let deleted_end = holes.iter().any(|it| it.offsets.start < log_start).then_some(log_start);
         let gaps_end = metadata.gaps_end.max(deleted_end).unwrap_or(0);
         let gaps_end = if metadata.is_compacted { Offset::MAX } else { gaps_end };
@@ -200,8 +203,7 @@ impl<E: Env> SegmentRepair<E> {
         if prepared.is_err() {
             remove_cleaned_files(storage, dir, self.base_offset).await;
         }
-        let (Written { new, needs_recovery }, mut metadata, _turn) = prepared?;
-        metadata.gaps_end = metadata.gaps_end.max(deleted_end);
+        let (Written { new, needs_recovery }, metadata, _turn) = prepared?;
         let segment = new.segment;
         replace_segments(storage, dir, metadata, &[plan.segment], new).await?;
         Ok(RepairedSegment { segment, needs_recovery })
@@ -246,9 +248,7 @@ impl<E: Env> SegmentRepair<E> {
             }
             failures += usize::from(hole.stays);
         }
-        // A recovery takes a segment with a gap for a compacted one, and would accept the records that are missing at its end.
-        let leaves_gap = holes.iter().any(|hole| hole.offsets.start < rules.log_start);
-        failure.filter(|_| failures == needed || leaves_gap).map_or(Ok(holes), Err)
+        failure.filter(|_| failures == needed).map_or(Ok(holes), Err)
     }
 
     /// Writes the files of the new segment.
@@ -281,8 +281,11 @@ impl<E: Env> SegmentRepair<E> {
             while output.next_offset.max(rules.log_start) < offsets.end {
                 let copied = self.fetch(rules, sources, &(output.next_offset..offsets.end)).await?;
                 has_transactions |= copied.headers.iter().any(|header| header.is_transactional());
+                let first = copied.first_offset();
+                self.fill_deleted(rules, first, &mut output).await?;
                 self.append(&mut output, &copied).await?;
             }
+            self.fill_deleted(rules, offsets.end, &mut output).await?;
         }
         self.keep(plan, rules, position..plan.segment.bytes, &mut output).await?;
         if rules.end_offset > output.next_offset.max(rules.gaps_end) {
@@ -363,6 +366,26 @@ impl<E: Env> SegmentRepair<E> {
         let suspect = SuspectSegment { base_offset, content_end, end_offset, is_sealed: true };
         self.storage.verify_segment(dir, suspect).await?;
         Err(self.failure(format!("more of it is corrupt: {reason}")))
+    }
+
+    /// Puts an empty batch in the place of deleted records before `end`. With a gap, a recovery would take the segment for a compacted one,
+    /// and accept the loss of the next one.
+    async fn fill_deleted(
+        &self,
+        rules: &SegmentRules<'_>,
+        end: Offset,
+        output: &mut Output<'_, E>,
+    ) -> Result<(), Abort> {
+        let next_offset = end.min(rules.log_start);
+        let bytes = empty_batches(output.next_offset..next_offset, -1);
+        let headers: Vec<_> = bytes
+            .chunks(HEADER_BYTES)
+            .filter_map(|it| BatchHeader::parse_stored(it).ok())
+            .collect();
+        if headers.is_empty() {
+            return Ok(());
+        }
+        self.append(output, &Batches { headers, bytes, next_offset }).await
     }
 
     /// Takes over a corrupt range of the old file as it is. The log continues at `next_offset` after it.

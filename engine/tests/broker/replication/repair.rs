@@ -269,6 +269,17 @@ fn corrupt_records_before_the_log_start_are_left_out() {
 }
 
 #[test]
+fn a_segment_that_is_lost_after_a_repair_before_the_log_start_is_missed() {
+    let node = damaged_with_start(1, Damage::FlipTwo([0, 3]), 2);
+    connect(&node, log()).log_start.set(2);
+    pass(&node, 2_000);
+    expect_intact(&node, "it is repaired");
+    let env = node.sim.env(0);
+    node.sim.run(async move { env.remove_file(&segment_path(4)).await.unwrap() }).unwrap();
+    assert_eq!(unreadable(&node.crash(false, LEADING)), [4, 5, 6, 7]);
+}
+
+#[test]
 fn a_range_that_no_replica_has_does_not_keep_the_others_corrupt() {
     for lost in [1, 3] {
         let node = damaged(1, Damage::FlipTwo([1, 3]));

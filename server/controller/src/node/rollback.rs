@@ -18,10 +18,11 @@ const SERVED_MS: u64 = 10_000;
 /// The last epoch of a log, and its end. Elections prefer the greater one.
 type LogEnd = (LeaderEpoch, Offset);
 
-/// The end of a reader's log, and when it has fetched.
+/// The end of a reader's log, and when it has first and last fetched from there.
 #[derive(Debug, Clone, Copy)]
 pub struct Served {
     end: LogEnd,
+    since: Nanos,
     at: Nanos,
 }
 
@@ -95,8 +96,17 @@ impl Node {
         let is_recovered =
             end.0.saturating_sub(consensus.epoch()) > Provenance::RECOVERY_EPOCH_MARGIN / 2;
         if end.1 > 0 && !is_recovered && Some(end) >= self.served_end() {
-            self.served = Some(Served { end, at: self.now() });
+            let at = self.now();
+            let since = self.served.filter(|it| it.end == end).map_or(at, |it| it.since);
+            self.served = Some(Served { end, since, at });
         }
+    }
+
+    /// Whether this node has had a leader long after the reader got to its position. The log has that position then, unless the reader
+    /// belongs to a copy of the cluster. A follower keeps a dead leader for a shorter time.
+    fn has_outlived_served(&self) -> bool {
+        let ms = 2 * self.settings.leader_timeout_ms + self.settings.election_timeout_ms;
+        self.served.is_some_and(|it| self.led_at.ms_since(it.since) >= ms)
     }
 
     fn served_end(&self) -> Option<LogEnd> {
@@ -122,13 +132,14 @@ impl Node {
     pub(super) fn may_elect(&mut self, candidate: PeerId) -> bool {
         let end = self.end_of(candidate);
         // After a hand-back, readers get records from Kafka.
-        let served = self.served_end().filter(|_| voters::contains(&self.last_voters(), self.key));
+        let is_voter = voters::contains(&self.last_voters(), self.key);
+        let served = self.served_end().filter(|_| is_voter && !self.has_outlived_served());
         if let Some((epoch, offset)) = served.filter(|served| Some(*served) > end) {
             if self.now().ms_since(self.led_at) >= WAITING_LOG_DELAY_MS {
                 self.complain(format!(
                     "a broker has the metadata up to offset {offset} of epoch {epoch}, so no controller with a shorter log is elected: \
-                     start the other voters; only if they are lost for good, or all have returned to snapshots of their disks, see \
-                     `millrace-tools storage recover-quorum`"
+                     start the other voters, and stop brokers that belong to a copy of the cluster; only if the voters are lost for \
+                     good, or all have returned to snapshots of their disks, see `millrace-tools storage recover-quorum`"
                 ));
             }
             return false;

@@ -1,10 +1,13 @@
 //! Voters that return from a snapshot of their disk, with an older log and vote.
 
+use millrace_engine::io::Env;
 use millrace_engine::io::sim::TreeCopy;
 use millrace_formats::types::NodeId;
 
-use crate::cluster::{Cluster, running};
+use crate::clients::fetch_request;
+use crate::cluster::{Cluster, LISTENER, running};
 use crate::copies::disk;
+use crate::network::sleep;
 
 /// A stopped quorum. The leader and one follower have committed topics that the other follower lacks.
 struct Outage {
@@ -77,6 +80,24 @@ fn no_controller_is_elected_that_lacks_what_a_broker_has() {
     outage.cluster.start(outage.follower);
     outage.check_no_election();
     outage.check_recovery();
+}
+
+#[test]
+fn a_broker_of_a_copy_does_not_prevent_a_failover() {
+    let (mut cluster, leader) = running([]);
+    let epoch = cluster.status(leader).epoch + 100;
+    for host in (1..=3).filter(|host| *host != leader) {
+        let process = cluster.process(host).expect("it runs");
+        process.env.clone().spawn(async move {
+            for _ in 0..200 {
+                process.quorum.fetch(fetch_request(epoch, 1_000, epoch), LISTENER).await;
+                sleep(&process.env, 500).await;
+            }
+        });
+    }
+    cluster.run_for(8_000);
+    cluster.kill(leader);
+    cluster.wait_for_writes(3);
 }
 
 #[test]

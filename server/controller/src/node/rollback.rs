@@ -49,9 +49,11 @@ impl Node {
             self.applied.voters.iter().filter_map(|voter| latest(voter.key)).collect();
     }
 
-    /// Compares the log with what another node remembers of it.
+    /// Compares the log with what another node remembers of it. While there is a leader, only its notes count: a clone of a disk has the
+    /// same generation, and remembers how far the voters of its own quorum have got.
     pub(super) fn learn_acknowledgements(&mut self, other: &PeerStatus) {
-        if !self.is_fellow(other) {
+        let leader = self.consensus.as_ref().and_then(|it| it.leader());
+        if !self.is_fellow(other) || leader.is_some_and(|id| id != PeerId::from(other.key())) {
             return;
         }
         self.merge_acknowledgements(&other.acknowledged);

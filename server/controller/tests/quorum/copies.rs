@@ -152,6 +152,30 @@ fn clones_of_two_voters_never_call_the_original() {
 }
 
 #[test]
+fn a_clone_that_has_run_elsewhere_does_not_make_the_original_abstain() {
+    let mut cluster = original(&[]);
+    let leader = cluster.leader().expect("it has acknowledged writes");
+    for id in 1..=3 {
+        let clone = disk(&cluster, id);
+        start_stranger(&mut cluster, 10 + id, among(id, 10 + id, &[11, 12, 13]), &clone);
+    }
+    cluster.wait_for("the clones", |it| (11..=13).any(|host| it.status(host).is_active));
+    cluster.run_for(5_000);
+    (11..=13).for_each(|host| cluster.kill(host));
+    // One follower does not hear the other, so it cannot tell that this is a copy.
+    let (cloned, called) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    cluster.machine(10 + cloned).settings = among(cloned, 10 + cloned, &[called]);
+    cluster.network.cuts.borrow_mut().extend([(10 + cloned, leader), (10 + cloned, cloned)]);
+    cluster.start(10 + cloned);
+    cluster.run_for(3_000);
+    cluster.kill(10 + cloned);
+    cluster.run_for(3_000);
+    assert!((1..=3).all(|host| cluster.status(host).is_dependable));
+    cluster.kill(leader);
+    cluster.wait_for_writes(3);
+}
+
+#[test]
 fn voters_with_a_further_listener_elect_a_leader_without_their_bootstrap_server() {
     let mut cluster = original(&[]);
     let leader = cluster.leader().expect("it has acknowledged writes");

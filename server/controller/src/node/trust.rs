@@ -118,10 +118,12 @@ impl Node {
     }
 
     /// Whether a voter of this quorum has begun another generation with its own directory, and at its own address. A copy that tries this
-    /// while the quorum runs is called by the leader, and [refused](Self::would_replace).
+    /// while the quorum runs is called by the leader, and [refused](Self::would_replace). That call may be late, so a node that has had a
+    /// leader does not stop for it.
     fn is_survivor(&self, address: &Address, other: &PeerStatus) -> bool {
         let voter = self.applied.voters.iter().find(|voter| voter.key == other.key());
         other.has_adopted
+            && self.elections == 0
             && voter.and_then(|voter| self.address_of_voter(voter)).as_ref() == Some(address)
             && !self.is_alive(other.key().into())
     }

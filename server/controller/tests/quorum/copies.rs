@@ -274,6 +274,21 @@ fn a_copy_at_the_address_of_a_stopped_voter_does_not_stop_the_others() {
 }
 
 #[test]
+fn a_running_majority_outlasts_a_voter_that_was_recovered_unnoticed() {
+    let mut cluster = original(&[]);
+    let (voters, copy) = (cluster.status(1).voters, restored(&cluster, 3, Some(3)));
+    cluster.kill(3);
+    cluster.wait_for_writes(3);
+    cluster.network.cuts.borrow_mut().extend([(1, 3), (2, 3), (0, 3)]);
+    start_stranger(&mut cluster, 3, among(3, 3, &[3]), &copy);
+    cluster.wait_for("the recovery", |it| it.status(3).is_active);
+    cluster.network.cuts.borrow_mut().retain(|(from, _)| *from == 0);
+    cluster.run_for(12_000);
+    cluster.kill(3);
+    check_unharmed(&mut cluster, &voters);
+}
+
+#[test]
 fn a_voter_with_an_older_disk_stays_refused() {
     let (mut cluster, leader) = running([]);
     let host = leader % 3 + 1;

@@ -12,6 +12,8 @@ use crate::limits::{METADATA_RESERVED_BYTES, WAL_FILE_BYTES};
 use crate::log::file_names::{FileKind, LogFileName};
 use crate::log::segment::OpenSegment;
 use crate::memory::align_up;
+use crate::metadata::MetadataImage;
+use crate::metadata::broker_config::BrokerOverrides;
 use crate::rpc::ShardClient;
 use crate::shard::RecoveredState;
 use crate::storage::write::wal_file::is_reserve_file_name;
@@ -21,6 +23,8 @@ use crate::types::ShardId;
 
 /// Space for the small files that every start writes, such as `quorum-state`.
 const START_BYTES: u64 = WAL_FILE_BYTES / 32;
+/// Space in the metadata log for the two records that take the leader epoch of a partition from the clock.
+const EPOCH_JUMP_BYTES: u64 = 160;
 
 /// Frees the space that the previous start reserved, and that of WAL files which it did not complete.
 pub(super) async fn release_reserved_space<E: Env>(
@@ -103,25 +107,37 @@ pub(super) async fn reserve_for_wal_files<E: Env>(
     Ok(())
 }
 
-/// Reserves space behind the end of the metadata log, if it has a file.
+/// Reserves space behind the end of the metadata log, if it has a file. Returns whether the disk is too full for that and for new leader
+/// epochs of all partitions in `image`.
 pub(super) async fn reserve_after_metadata_log<E: Env>(
     env: &E,
-    dir: &Path,
+    settings: &EngineSettings,
+    image: &MetadataImage,
     active: &mut OpenSegment,
-) -> Result<(), BootError> {
+) -> Result<bool, BootError> {
+    let dir = settings.metadata_dir();
     let path = dir.join(LogFileName::live(active.base_offset, FileKind::Log).to_string());
     let io_error = |source| BootError::Io { path: path.clone(), source };
     let file = match env.open(&path, OpenMode::ReadWrite).await {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
         opened => opened.map_err(io_error)?,
     };
     if file.link_count().map_err(io_error)? > 1 {
         // The first write copies the file, and reserves the space.
-        return Ok(());
+        return Ok(false);
     }
-    let mut len = align_up(active.bytes()) + METADATA_RESERVED_BYTES;
+    let has_store =
+        settings.broker_config.settings(&BrokerOverrides::default()).topic_defaults.has_store;
+    let partitions: usize = image.topics.iter().map(|it| it.partitions.len()).sum();
+    let jump_bytes = if has_store { align_up(partitions as u64 * EPOCH_JUMP_BYTES) } else { 0 };
+    let mut len = align_up(active.bytes()) + METADATA_RESERVED_BYTES + jump_bytes;
     let mut allocated = file.allocate(len).await;
-    if allocated.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::StorageFull) {
+    let is_disk_full = lacks_space(&allocated);
+    if is_disk_full && jump_bytes > 0 {
+        len -= jump_bytes;
+        allocated = file.allocate(len).await;
+    }
+    if lacks_space(&allocated) {
         // This start has to append to the log, and `reserve_for_start` would take the last space.
         len = align_up(active.bytes() + START_BYTES / 4);
         allocated = file.allocate(len).await;
@@ -135,5 +151,9 @@ pub(super) async fn reserve_after_metadata_log<E: Env>(
         }
         Err(error) => return Err(io_error(error)),
     }
-    Ok(())
+    Ok(is_disk_full)
+}
+
+fn lacks_space(result: &io::Result<()>) -> bool {
+    result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::StorageFull)
 }

@@ -25,6 +25,7 @@ use super::recovery::{
     LogDirContents, RecoveredBrokerState, convert_kafka_checkpoints, recover_state,
 };
 use super::refusals::check_first_metadata;
+use super::reserved_space::{reserve_after_metadata_log, reserve_for_wal_files};
 use super::shard_tasks::run_received;
 use super::strays::Strays;
 use super::unfinished_moves::{complete_moves, restart_moves};
@@ -281,8 +282,7 @@ pub async fn run_shard<E: Env>(
     link_wal_dirs(&env, &settings, &mut broker.metas, &mut shards).await?;
     let is_flushed = settings.fsync && !broker.common.may_have_holes;
     super::durability::record_durability(&env, &settings, &broker, is_flushed).await?;
-    super::reserved_space::reserve_for_wal_files(&client, &settings, &mut shards, &mut broker)
-        .await?;
+    reserve_for_wal_files(&client, &settings, &mut shards, &mut broker).await?;
     let mut others = shards.split_off(1);
     let own = shards.pop().unwrap_or_default();
     let storage = storage_for(&own);
@@ -416,20 +416,21 @@ impl Metadata {
         settings: &EngineSettings,
         core: &mut Shard,
     ) -> Option<ClusterMetadata> {
-        let (log, epoch, snapshots) = match self {
+        let (log, epoch, snapshots, is_disk_full) = match self {
             Self::Local(log) => *log,
             Self::Cluster(mut metadata) => {
                 core.follow_metadata(metadata.follower(settings));
                 return Some(*metadata);
             }
         };
-        let controller = Controller::new(
+        let mut controller = Controller::new(
             settings.controller.clone(),
             Arc::clone(&settings.broker_config),
             Arc::clone(&epoch.image),
             epoch.next_offset,
             epoch.epoch,
         );
+        controller.set_started_on_full_disk(is_disk_full);
         core.host_metadata_log(log, ControllerHost::new(controller, env.random(), snapshots));
         let now = Clock { monotonic: env.now(), wall_ms: env.wall_ms() };
         core.append_first_metadata(now, &epoch.batches);
@@ -455,8 +456,8 @@ async fn wait_for_recovered_state<E: Env>(
     }
 }
 
-/// The metadata log, its new epoch, and the schedule of its snapshots.
-type MetadataLog = (Partition<crate::shard::PendingAppend>, NewEpoch, SnapshotSchedule);
+/// The metadata log, its new epoch, the schedule of its snapshots, and whether its disk is full.
+type MetadataLog = (Partition<crate::shard::PendingAppend>, NewEpoch, SnapshotSchedule, bool);
 
 /// Recovers and replays the metadata log, and starts a new controller epoch.
 async fn open_metadata_log<E: Env>(
@@ -517,14 +518,15 @@ async fn open_metadata_log<E: Env>(
     write_file(env, &dir.join(QUORUM_STATE), state).await?;
     let topic = Arc::from(METADATA_TOPIC);
     let epoch = new_epoch.epoch;
-    super::reserved_space::reserve_after_metadata_log(env, &dir, &mut recovered.active).await?;
+    let is_disk_full =
+        reserve_after_metadata_log(env, settings, &new_epoch.image, &mut recovered.active).await?;
     let mut log =
         Partition::new(METADATA_PARTITION, topic, Arc::clone(&dir), config, epoch, *recovered);
     log.reserve_space(METADATA_RESERVED_BYTES);
     // The start must not wait for space, and the next recovery finds the epoch in its batches.
     drop(write_file(env, &dir.join(epochs::FILE_NAME), log.epochs.to_text().into()).await);
     let snapshots = SnapshotSchedule::new(settings.metadata_snapshots, &loaded);
-    Ok((log, new_epoch, snapshots))
+    Ok((log, new_epoch, snapshots, is_disk_full))
 }
 
 async fn recover_metadata_log<E: Env>(

@@ -91,6 +91,7 @@ pub struct Controller {
     broker_config: Arc<dyn DynamicBrokerConfig>,
     /// Whether this is the controller of a single node, whose broker needs no session.
     is_embedded: bool,
+    has_started_on_full_disk: bool,
     cluster: ClusterState,
     /// The dynamic configuration of this node, as of `image`.
     overrides: BrokerOverrides,
@@ -134,6 +135,7 @@ impl Controller {
             settings,
             broker_config,
             is_embedded: true,
+            has_started_on_full_disk: false,
             cluster: ClusterState::default(),
             overrides,
             topic_defaults,
@@ -152,6 +154,11 @@ impl Controller {
     #[must_use]
     pub fn image(&self) -> &MetadataImage {
         &self.image
+    }
+
+    /// On a full disk, a registration takes no leader epochs from the clock, because the metadata log may lack the space for them.
+    pub const fn set_started_on_full_disk(&mut self, is_full: bool) {
+        self.has_started_on_full_disk = is_full;
     }
 
     /// The offset of the next record.
@@ -205,8 +212,8 @@ impl Controller {
                 R::AllocateProducerIds(producer_ids::allocate(batch, &call))
             }
             C::RegisterBroker(call) => {
-                let has_store = self.topic_defaults.has_store;
-                R::RegisterBroker(register_broker::register(batch, *call, has_store, now_ms))
+                let uses_clock = self.topic_defaults.has_store && !self.has_started_on_full_disk;
+                R::RegisterBroker(register_broker::register(batch, *call, uses_clock, now_ms))
             }
             C::ReportOfflineLogDirs(call) => {
                 register_broker::remove_offline_log_dirs(batch, call.broker_id, &call.log_dirs);

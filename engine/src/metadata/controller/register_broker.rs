@@ -26,7 +26,7 @@ const DIRECTORY_IDS_RESERVED: u128 = 100;
 pub(super) fn register(
     batch: &mut WriteBatch,
     registration: BrokerRegistration,
-    has_store: bool,
+    uses_clock: bool,
     now_ms: TimestampMs,
 ) -> Result<i64, ControllerError> {
     check(batch, &registration)?;
@@ -58,7 +58,7 @@ pub(super) fn register(
     let has_share_state = batch.image().topics.by_name(SHARE_GROUP_STATE).is_some();
     for topic in batch.image().topics.iter() {
         let may_upload =
-            (has_store && can_tier(&topic.name)) || is_tiered(&batch.image().configs, &topic.name);
+            (uses_clock && can_tier(&topic.name)) || is_tiered(&batch.image().configs, &topic.name);
         let begins_epochs = may_upload || (has_share_state && !is_internal(&topic.name));
         let candidates = topic.partitions.iter().filter(|partition| {
             partition.leader == NO_LEADER || (begins_epochs && partition.leader == id)
@@ -67,7 +67,7 @@ pub(super) fn register(
             let Some(change) = elect(partition, id) else { continue };
             // A change can only add one.
             let leader_epoch = start_epoch(partition.leader_epoch, now_ms) - 1;
-            if may_upload && leader_epoch > partition.leader_epoch {
+            if uses_clock && may_upload && leader_epoch > partition.leader_epoch {
                 let jump = record::Partition { leader_epoch, ..partition.to_record(topic.id) };
                 records.push(jump.into());
             }

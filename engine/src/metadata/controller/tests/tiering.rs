@@ -87,6 +87,19 @@ fn copies_of_a_single_node_start_with_different_leader_epochs() {
 }
 
 #[test]
+fn a_start_on_a_full_disk_begins_epochs_only_for_tiered_topics() {
+    let mut host = with_store(true);
+    host.create(topic("plain", 1, 1)).unwrap();
+    Arc::make_mut(&mut host.controller.topic_defaults).has_store = true;
+    host.controller.set_started_on_full_disk(true);
+    let call = Box::new(registration(1)).into_call();
+    let image = host.controller.call(NOW_MS, call, &mut || 1).update.unwrap().image;
+    let epochs =
+        ["a", "plain"].map(|name| image.topics.by_name(name).unwrap().partitions[0].leader_epoch);
+    assert_eq!(epochs, [1, 0]);
+}
+
+#[test]
 fn start_epochs_rise_whatever_the_clock_and_the_margins() {
     let epoch = start_epoch(0, NOW_MS);
     assert_eq!([0, -60_000].map(|ms| start_epoch(epoch, NOW_MS + ms)), [epoch + 1; 2]);

@@ -238,8 +238,8 @@ async fn attempt(
             Ok(_) if !is_admitted => return Ok(Attempt::Wait(host.now())),
             Ok(_) => {}
             Err(error) if error.kind == ErrorKind::Conflict => return Ok(Attempt::Conflict),
-            Err(_) if is_optional && (is_admitted || rivals::gives_up_entry(tiering, lease_ms)) => {
-            }
+            Err(_) if is_optional && is_admitted => {}
+            Err(error) if is_optional && rivals::gives_up_entry(tiering, &error, lease_ms) => {}
             Err(error) => return Err(error.into()),
         }
         if new.token != old.token {

@@ -283,6 +283,20 @@ fn an_original_that_could_not_reach_the_store_rejects_the_copy_of_a_cluster_late
 }
 
 #[test]
+fn a_copy_whose_entry_is_throttled_is_not_admitted() {
+    let (host, store) = (node(false), Rc::<MemoryStore>::default());
+    let original = Process::register(&host, &store);
+    assert_eq!(original.refusal(), None);
+    store.is_throttling.set(true);
+    let copy = Process::register(&host.copy(), &store);
+    for _ in 0..3 {
+        assert!(copy.refusal().is_some());
+    }
+    store.is_throttling.set(false);
+    assert!(copy.refusal().unwrap().contains("another copy"));
+}
+
+#[test]
 fn restarts_need_no_operator_and_keep_the_holder_small() {
     for is_single_node in [true, false] {
         let (host, store) = (node(is_single_node), Rc::<MemoryStore>::default());

@@ -9,6 +9,7 @@ use std::cell::Cell;
 
 use millrace_engine::metadata::MetadataImage;
 use millrace_engine::types::{Nanos, NodeId};
+use millrace_store::StoreError;
 
 use crate::holder::{Holder, read_lines, write_lines};
 use crate::{Host, Tiering, TieringError};
@@ -108,7 +109,11 @@ pub(crate) fn enter(
 }
 
 /// Notes that the store has not taken the entry. Returns whether the broker continues without one, because only deletions free a full bucket.
-pub(crate) fn gives_up_entry(tiering: &Tiering, lease_ms: u64) -> bool {
+pub(crate) fn gives_up_entry(tiering: &Tiering, error: &StoreError, lease_ms: u64) -> bool {
+    // The brokers of a large copy cause throttling themselves, and it passes.
+    if error.message.contains(StoreError::THROTTLING) {
+        return false;
+    }
     let (now, since) = (tiering.host.now(), &tiering.admission.unlisted_since);
     let first = since.get().unwrap_or(now);
     since.set(Some(first));

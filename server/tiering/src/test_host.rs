@@ -289,6 +289,8 @@ pub(crate) struct MemoryStore {
     pub is_down: Cell<bool>,
     /// Makes conditional writes fail.
     pub is_full: Cell<bool>,
+    /// Throttles conditional writes.
+    pub is_throttling: Cell<bool>,
     pub requests: Cell<usize>,
 }
 
@@ -337,6 +339,10 @@ impl Store for MemoryStore {
     }
 
     fn put_if(&self, key: &str, bytes: Bytes, condition: Condition) -> Pending<Version> {
+        if self.is_throttling.get() {
+            let error = StoreError::new(ErrorKind::Unavailable, StoreError::THROTTLING);
+            return Box::pin(ready(Err(error)));
+        }
         self.answer(|all| {
             if self.is_full.get() {
                 return Err(ErrorKind::Misconfigured);

@@ -1,4 +1,4 @@
-"""Disks that hang or corrupt records, in a cluster."""
+"""Disks that hang or corrupt records, and a majority that is down, in a cluster."""
 
 from pathlib import Path
 
@@ -25,7 +25,7 @@ from .corruption import flip_bit
 
 
 @check("failover: others take over from a disk that hangs, and its replicas return with it",
-       **{**OPTIONS, "needs": ("venv", "loop")}, long=True)
+       **{**OPTIONS, "needs": ("venv", "loop")})
 def hanging_disk(context: Context) -> None:
     with LoopDisk(context.work, "ext4", 256) as disk, three_nodes(context) as cluster:
         node = cluster.nodes[0]
@@ -40,6 +40,19 @@ def hanging_disk(context: Context) -> None:
             disk.thaw()
         wait_for_replicas(context, TOPIC)
         expect_records(context, 60)
+
+
+@check("failover: a node without a majority says what it waits for, and ends on SIGTERM", **OPTIONS)
+def lone_survivor(context: Context) -> None:
+    with three_nodes(context) as cluster:
+        start_with_records(context, 3)
+        cluster.kill()
+        survivor = cluster.nodes[0]
+        survivor.launch()
+        wait_for_line(survivor, "are unreachable or lack their metadata log")
+        wait_for_line(survivor, "waiting for the controllers of the cluster")
+        codes = cluster.stop()
+        expect(codes == {survivor.id: 0}, f"the exit codes are {codes}:\n{survivor.log_tail()}")
 
 
 def segments(node: Node) -> list[Path]:

@@ -172,9 +172,14 @@ fn tiered_topics_keep_their_records_and_leave_no_objects() {
 #[test]
 fn last_copies_survive_the_recoveries_of_an_operator() {
     use cluster::recoveries::{self, Recovery};
-    for first in [Recovery::LostQuorum, Recovery::Drill, Recovery::LostCluster] {
-        let (outcome, passed) = recoveries::run(first as u64, false);
-        assert_eq!(outcome.failure, None, "replay: {}", recoveries::replay_arguments(first as u64));
+    // The last seed starts old backups before the restore.
+    let (first_seeds, last) = (
+        [Recovery::LostQuorum, Recovery::OldBrokerDisk, Recovery::Drill],
+        (Recovery::LostCluster, 21),
+    );
+    for (first, seed) in first_seeds.map(|first| (first, first as u64)).into_iter().chain([last]) {
+        let (outcome, passed) = recoveries::run(seed, false);
+        assert_eq!(outcome.failure, None, "replay: {}", recoveries::replay_arguments(seed));
         assert!(passed.of(first) > 0, "{passed}");
     }
 }

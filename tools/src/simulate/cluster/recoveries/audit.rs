@@ -100,7 +100,7 @@ impl Operator {
     /// Checks every promise. What is served has to stay so.
     pub(super) fn audit(&self) -> Option<()> {
         let (cluster, mut served) = (self.cluster(), BTreeMap::new());
-        let count = self.ledger.0.borrow().len();
+        let count = self.ledger.count();
         let topics: BTreeSet<_> =
             self.ledger.0.borrow().iter().map(|it| it.topic.clone()).collect();
         let mut stuck = None;

@@ -11,12 +11,14 @@ use super::super::Cluster;
 use super::super::layout::SESSION_MS;
 use super::super::machine::{Crash, Machine};
 use super::ledger::Promise;
-use super::{Operator, PATIENCE_MS, PLAIN, SINGLE, TIERED};
+use super::{LEADERLESS_MS_MAX, Operator, PLAIN, SINGLE, TIERED};
 
 /// Added to the addresses of a copy.
 const COPY_HOSTS: NodeId = 20;
 /// In this time, brokers renew their lease, write a checkpoint, and apply retention. Milliseconds.
 const ROUND_MS: u64 = 4_500;
+/// How long brokers wait before they delete what a restore has given up. Milliseconds.
+const DELETION_DELAY_MS: u64 = 30_000;
 
 impl Machine {
     /// An atomic snapshot of all volumes.
@@ -71,17 +73,17 @@ impl Operator {
     }
 
     /// Empty machines for the nodes of the cluster, whose addresses are higher by `shift`.
-    fn add_twin(&self, shift: NodeId) -> Rc<Cluster> {
+    fn add_same_nodes(&self, shift: NodeId) -> Rc<Cluster> {
         let mut layout = self.cluster().layout.clone();
         layout.hosts = layout.nodes().map(|id| (id, id + shift)).collect();
-        let twin = self.add_cluster(layout);
-        twin.machines.iter().for_each(|machine| machine.has_store.set(true));
-        twin
+        let cluster = self.add_cluster(layout);
+        cluster.machines.iter().for_each(|machine| machine.has_store.set(true));
+        cluster
     }
 
     /// The copy has the credentials of the bucket, and its operator cleans up.
     pub(super) fn rehearse_restore(&self) -> Option<()> {
-        let (original, copy) = (self.cluster(), self.add_twin(COPY_HOSTS));
+        let (original, copy) = (self.cluster(), self.add_same_nodes(COPY_HOSTS));
         let (has_backups, is_recovered) =
             *original.context.rng.choose(&[(true, true), (false, true), (false, false)])?;
         original.say(format_args!(
@@ -100,8 +102,8 @@ impl Operator {
         }
         self.write(SINGLE, 4)?;
         copy.repair();
-        let is_running =
-            copy.run_until(PATIENCE_MS, || copy.brokers().iter().all(|it| it.client().is_some()));
+        let is_running = copy
+            .run_until(LEADERLESS_MS_MAX, || copy.brokers().iter().all(|it| it.client().is_some()));
         // The manual promises that only for a recovered one.
         if !is_running && !is_recovered {
             copy.switch_off();
@@ -118,15 +120,15 @@ impl Operator {
         Some(())
     }
 
-    /// Destroys all disks. Only the records in the bucket are left.
-    fn destroy_cluster(&self) {
+    /// Destroys all disks. Of the batches from this entry of the ledger on, only those in the bucket are left.
+    fn destroy_cluster(&self, since: usize) {
         let cluster = self.cluster();
         cluster.wait(ROUND_MS);
         cluster.switch_off();
         cluster.clients.is_ending.set(true);
         cluster.wait(SESSION_MS);
         let contents = self.bucket_contents();
-        self.ledger.lower(Promise::Nothing, |it| !contents.has(it));
+        self.ledger.lower(since..self.ledger.count(), Promise::Nothing, |it| !contents.has(it));
     }
 
     fn continue_with(&self, cluster: Rc<Cluster>) -> Option<()> {
@@ -142,23 +144,24 @@ impl Operator {
             false => None,
         };
         self.await_uploads()?;
-        self.destroy_cluster();
+        self.destroy_cluster(0);
+        let forked_at = if backups.is_some() { self.ledger.count() } else { 0 };
         if let Some(backups) = backups {
-            let older = self.add_twin(0);
+            let older = self.add_same_nodes(0);
             older.restore_backups(&backups)?;
             self.continue_with(Rc::clone(&older))?;
             older.resume_retention()?;
             self.take_bucket_over()?;
             self.await_uploads()?;
-            self.destroy_cluster();
+            self.destroy_cluster(forked_at);
         }
-        let restored = self.add_twin(0);
+        let restored = self.add_same_nodes(0);
         if self.restore_from_bucket(&restored)? {
             // The objects of the other history stay.
-            self.ledger.lower(Promise::Stored, |_| true);
+            self.ledger.lower(0..forked_at, Promise::Stored, |it| it.topic == TIERED);
         }
         self.continue_with(Rc::clone(&restored))?;
-        restored.wait(ROUND_MS);
+        restored.wait(ROUND_MS + if forked_at > 0 { DELETION_DELAY_MS } else { 0 });
         Some(())
     }
 }

@@ -131,7 +131,9 @@ impl Operator {
             files.retain(|path, _| !loses_directory && !is_of_segment(path));
             Some(())
         })?;
-        self.ledger.lower(Promise::Nothing, |it| it.topic == SINGLE && it.offset >= local_start);
+        self.ledger.lower(0..self.ledger.count(), Promise::Nothing, |it| {
+            it.topic == SINGLE && it.offset >= local_start
+        });
         if loses_directory {
             cluster.start_node(machine.id);
             cluster.expect("the broker serves", || machine.client().is_some())?;

@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::fmt;
+use std::ops::Range;
 
 use bytes::Bytes;
 use millrace_engine::types::Offset;
@@ -38,15 +39,21 @@ impl fmt::Display for Acknowledged {
 pub struct Ledger(pub RefCell<Vec<Acknowledged>>);
 
 impl Ledger {
-    /// Lowers the promise for the chosen batches. Aborted ones stay hidden.
-    pub fn lower(&self, to: Promise, is_chosen: impl Fn(&Acknowledged) -> bool) {
-        let mut all = self.0.borrow_mut();
-        let kept =
-            all.iter_mut().filter(|it| matches!(it.promise, Promise::Served | Promise::Stored));
-        kept.filter(|it| is_chosen(it)).for_each(|it| it.promise = to);
+    pub fn count(&self) -> usize {
+        self.0.borrow().len()
     }
 
-    pub fn allow_quarantine_in(&self, topic: &str) {
-        self.lower(Promise::Stored, |it| it.topic == topic);
+    /// Lowers the promise for the chosen batches among these entries. Aborted ones stay hidden.
+    pub fn lower(
+        &self,
+        entries: Range<usize>,
+        to: Promise,
+        is_chosen: impl Fn(&Acknowledged) -> bool,
+    ) {
+        let mut all = self.0.borrow_mut();
+        let kept = all[entries]
+            .iter_mut()
+            .filter(|it| matches!(it.promise, Promise::Served | Promise::Stored));
+        kept.filter(|it| is_chosen(it)).for_each(|it| it.promise = to);
     }
 }

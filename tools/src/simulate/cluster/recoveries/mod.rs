@@ -38,7 +38,7 @@ const RECOVERIES_PER_RUN: usize = 3;
 /// Seeds that differ by a multiple of this give machines with the same disks.
 const SAME_DISKS_INTERVAL: u64 = 120;
 /// How long the operator waits for a leader before an unclean election. Milliseconds.
-const PATIENCE_MS: u64 = 8_000;
+const LEADERLESS_MS_MAX: u64 = 8_000;
 const POLL_INTERVAL_MS: u64 = 20;
 const UNCLEAN_ELECTION: i8 = 1;
 
@@ -214,7 +214,7 @@ impl Operator {
         self.await_uploads()
     }
 
-    /// Starts all nodes, and waits until all replicas are in sync. Elects uncleanly if nothing else helps.
+    /// Starts all nodes, and waits until all replicas are in sync. An unclean election loses nothing then, because all logs are compared.
     fn settle(&self) -> Option<()> {
         let cluster = self.cluster();
         cluster.repair();
@@ -225,12 +225,8 @@ impl Operator {
                 && cluster.brokers().iter().all(|it| it.client().is_some())
                 && !cluster.has_lagging_replica()
         };
-        if !cluster.run_until(PATIENCE_MS, is_whole) {
+        if !cluster.run_until(LEADERLESS_MS_MAX, is_whole) {
             cluster.say(format_args!("elects uncleanly: {}", cluster.describe_lagging_replica()));
-            let image = cluster.history.image();
-            for (id, _) in cluster.history.partitions().iter().filter(|(_, it)| it.leader < 0) {
-                self.ledger.allow_quarantine_in(&image.topics.by_id(id.topic_id)?.name);
-            }
             cluster.reconnect()?;
             cluster.elect_uncleanly(None);
             cluster.expect("all replicas are in sync", is_whole)?;

@@ -77,6 +77,7 @@ impl Operator {
         let others = Vec::from_iter(brokers.iter().copied().filter(|id| *id != stale.id));
         cluster.create_on(others[0], &moved, &[])?;
         self.write(&moved, 2)?;
+        let since = self.ledger.count();
         cluster.fail_links(survivor.id, &cluster.layout.controllers);
         cluster.create_topic(&created, 1, &[]);
         self.write(&created, 3)?;
@@ -120,7 +121,9 @@ impl Operator {
             cluster.delete_topic(&moved)?;
         }
         self.settle()?;
-        self.ledger.lower(Promise::Stored, |it| [PLAIN, TIERED].contains(&it.topic.as_str()));
+        self.ledger.lower(since..self.ledger.count(), Promise::Stored, |it| {
+            [PLAIN, TIERED].contains(&it.topic.as_str())
+        });
         self.adopt_best_copy(&created)?;
         self.adopt_best_copy(&moved)?;
         cluster.resume_retention()?;

@@ -11,6 +11,7 @@ use super::context::{DiskFault, Phase, SimContext};
 use super::operator::Action;
 use super::rng::Rng;
 use super::shrink::Feature;
+use super::stale_redo::DiskBeforeStart;
 use super::{disk_check, shared_wal, wal_dirs};
 
 /// Maximum number of simulation steps for a start or a stop.
@@ -128,6 +129,7 @@ pub fn run_incarnation(
     context.trace(|| format!("incarnation {} {planned_fault:?} {end:?}", stats.incarnations));
     stats.incarnations += 1;
     stats.disk_faults += u64::from(planned_fault != PlannedDiskFault::None);
+    let before = DiskBeforeStart::of(sim, context);
     let broker = start_broker(sim, context);
     if planned_fault == PlannedDiskFault::IoError && rng.chance_percent(40) {
         inject_io_error(sim, context);
@@ -137,6 +139,7 @@ pub fn run_incarnation(
     }
     let has_served = start_or_crash(sim, context, &broker, end);
     if has_served {
+        before.check_redo(sim, context);
         let expects_replies = run_clients(sim, context, &broker, planned_fault);
         meanwhile();
         if expects_replies {

@@ -165,9 +165,9 @@ fn with_transactions(number: u64) -> RunConfig {
     operator_run(20 * number - 14, OPERATOR_STEPS, &[])
 }
 
-/// These seeds change the durability, and have two log directories. Few show the fault, so the search begins with one that does.
+/// These seeds change the durability, and have two log directories.
 fn with_unflushed_records(number: u64) -> RunConfig {
-    operator_run(1_188 + 12 * number, OPERATOR_STEPS, &[])
+    operator_run(12 * number, OPERATOR_STEPS, &[Feature::Backups, Feature::Transactions])
 }
 
 /// The fork recovers with `fsync`. Few power cuts leave a hole, so the search begins with one that does.

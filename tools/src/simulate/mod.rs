@@ -7,7 +7,7 @@
 //! * [`produce`], [`read`], [`groups`], [`compaction`], [`admin`], [`moves`], [`transactions`]: the clients; [`operator`],
 //!   [`wal_dirs`]: what happens between incarnations; `mirror`: the simulated disk as real files.
 //! * [`model`], [`idempotent_producers`], [`committed_offsets`], [`expected_keys`], [`expected_transactions`]: the expected
-//!   state; [`clients`], [`disk_check`]: compare it with the broker and its files.
+//!   state; [`clients`], [`disk_check`], [`stale_redo`]: compare it with the broker and its files.
 //! * [`crash_explorer`]: cuts the power at every change of the disk; [`io_faults`]: makes every
 //!   disk operation fail once; [`shared_wal`]: disturbs the shards that share a write-ahead log.
 //! * `injected_faults`: injects known bugs into the broker to prove that the simulation finds them.
@@ -50,6 +50,7 @@ mod rng;
 mod shared_wal;
 pub mod shrink;
 mod soak;
+mod stale_redo;
 mod transactions;
 mod wal_dirs;
 

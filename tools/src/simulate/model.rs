@@ -93,6 +93,8 @@ struct SentBatch {
 
 #[derive(Debug, Default, Clone)]
 pub struct Model {
+    /// Where the logs ended when they were last read completely.
+    pub verified_ends: BTreeMap<PartitionKey, Offset>,
     /// All topics, including deleted ones.
     pub topics: Vec<Topic>,
     pub idempotent_producers: IdempotentProducers,
@@ -388,6 +390,7 @@ impl Model {
     ) -> Result<(), String> {
         let name = self.topic(key.topic).name.clone();
         let at = format!("{name}-{}", key.partition);
+        self.verified_ends.insert(key, end);
         let log = self.topics[key.topic].logs.entry(key.partition).or_default();
         if start > log.requested_log_start {
             return Err(format!(

@@ -36,6 +36,12 @@ pub struct TieringStats {
     pub is_catalog_loaded: bool,
     /// Why this broker cannot write to the store, such as an outage or another owner. It has no secrets.
     pub store_problem: Option<String>,
+    /// The key of an object that the store has refused to return, and the error. Each round asks for it again.
+    pub failed_download: Option<(String, String)>,
+    /// The partitions whose objects the store has refused to delete, each with the error.
+    pub failed_deletions: BTreeMap<TopicPartition, String>,
+    /// The last error, if several checkpoints in a row have failed.
+    pub checkpoint_error: Option<String>,
     /// The tiered partitions that this broker leads, as of the last round of uploads.
     pub partitions: BTreeMap<TopicPartition, PartitionStats>,
 }
@@ -55,13 +61,27 @@ impl TieringStats {
                 _ if !self.is_catalog_loaded => {
                     Some("__remote_log_metadata has not been read yet".into())
                 }
-                (0, 0) => self.missing_objects.problem().or_else(|| self.memory_problem()),
+                (0, 0) => self
+                    .missing_objects
+                    .problem()
+                    .or_else(|| self.request_problem())
+                    .or_else(|| self.memory_problem()),
                 (0, reads) => Some(format!(
                     "objects were missing or corrupt (reads since the start: {reads})"
                 )),
                 (partitions, _) => Some(format!("uploads fail (partitions: {partitions})")),
             }
         })
+    }
+
+    fn request_problem(&self) -> Option<String> {
+        let download = self.failed_download.as_ref().map(|(_, error)| error);
+        let errors = [
+            ("remote records cannot be read", download),
+            ("expired objects cannot be deleted", self.failed_deletions.values().next()),
+            ("checkpoints cannot be written", self.checkpoint_error.as_ref()),
+        ];
+        errors.into_iter().find_map(|(what, error)| Some(format!("{what}: {}", error?)))
     }
 
     fn memory_problem(&self) -> Option<String> {

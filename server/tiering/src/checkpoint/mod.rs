@@ -110,6 +110,8 @@ pub(crate) async fn run(tiering: Rc<Tiering>) {
                 tracing::warn!(%error, "cannot write a checkpoint to the bucket: a restore would use an older one");
             }
         }
+        saver.tiering.stats.borrow_mut().checkpoint_error =
+            result.as_ref().err().filter(|_| is_failing).map(ToString::to_string);
         is_failing = result.is_err();
     }
 }

@@ -252,12 +252,22 @@ impl Expiry {
         }
         for keys in [manifests, others] {
             ownership::ensure(tiering).await?;
-            tiering
-                .store
-                .delete(keys)
-                .await
-                .inspect_err(|_| tiering.stats.borrow_mut().deletions.errors += 1)?;
+            tiering.store.delete(keys).await.inspect_err(|error| {
+                let mut stats = tiering.stats.borrow_mut();
+                stats.deletions.errors += 1;
+                stats.failed_deletions.insert(batch.partition, error.to_string());
+            })?;
         }
+        tiering.stats.borrow_mut().failed_deletions.remove(&batch.partition);
         Ok(())
+    }
+
+    /// Forgets the failed deletions that another leader has finished.
+    pub fn forget_finished_deletions(&self) {
+        let Tiering { catalog, stats, .. } = &*self.tiering;
+        stats.borrow_mut().failed_deletions.retain(|partition, _| {
+            let segments = catalog.cached(*partition).unwrap_or_default();
+            segments.unfinished().any(|it| it.state == SegmentState::DeleteStarted)
+        });
     }
 }

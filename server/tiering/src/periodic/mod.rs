@@ -24,6 +24,7 @@ pub(crate) async fn run(tiering: Rc<Tiering>) {
         expiry: Expiry::new(Rc::clone(&tiering)),
         lease: Job::default(),
         deleted_topics: Job::default(),
+        failed_download: Job::default(),
         tiering,
     });
     let mut replicas = Replicas::new();
@@ -40,6 +41,7 @@ struct Node {
     expiry: Expiry,
     lease: Job,
     deleted_topics: Job,
+    failed_download: Job,
 }
 
 #[derive(Default)]
@@ -59,7 +61,10 @@ impl Node {
             node.lease.run(action, ownership::ensure(&node.tiering)).await;
             let action = || "remove the objects of deleted topics".to_owned();
             node.deleted_topics.run(action, node.expiry.remove_deleted_topics()).await;
+            let action = || "read from the object store".to_owned();
+            node.failed_download.run(action, node.tiering.retry_failed_download()).await;
         });
+        self.expiry.forget_finished_deletions();
         let image = host.image();
         replicas.retain(|partition, _| image.topics.partition(*partition).is_some());
         let logs = self.list_logs(replicas).await;

@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use millrace_engine::types::{TopicPartition, Uuid};
-use millrace_store::StoreError;
 use millrace_store::format::{Checksum, ChunkIndex, Indexes, Manifest, StoredManifest};
+use millrace_store::{ErrorKind, StoreError};
 
 use super::cache::Claim;
 use super::layout::Layout;
@@ -26,7 +26,7 @@ pub(super) struct SegmentIndexes {
 
 impl Tiering {
     pub(super) async fn download(&self, key: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
-        self.count_download(self.store.get_range(key, range).await, Bytes::len)
+        self.count_download(key, self.store.get_range(key, range).await, Bytes::len)
     }
 
     pub(super) async fn download_indexes(
@@ -41,7 +41,7 @@ impl Tiering {
             TieringError::Corrupt(format!("{}: {reason}", self.config.describe(&keys.manifest)))
         };
         let stored = StoredManifest::download(&*self.store, &keys).await;
-        let stored = self.count_download(stored, |it| it.manifest.len())?;
+        let stored = self.count_download(&keys.manifest, stored, |it| it.manifest.len())?;
         let decoded = self.host.compute(Urgency::Client, move || stored.decode()).await?;
         let (manifest, checksums) = decoded.map_err(|error| corrupt(&error.message))?;
         let size = manifest.indexes_bytes();
@@ -56,18 +56,41 @@ impl Tiering {
         Ok(SegmentIndexes { log_key: keys.log, chunks, files })
     }
 
+    /// Asks again for the object whose download has failed, because its consumers may have given up.
+    pub(crate) async fn retry_failed_download(&self) -> Result<(), TieringError> {
+        let Some((key, _)) = self.stats.borrow().failed_download.clone() else { return Ok(()) };
+        let error = self.store.get_range(&key, 0..1).await.err().filter(is_refusal);
+        self.stats.borrow_mut().failed_download = error.as_ref().map(|it| (key, it.to_string()));
+        error.map_or(Ok(()), |it| Err(it.into()))
+    }
+
     fn count_download<T>(
         &self,
+        key: &str,
         result: Result<T, StoreError>,
         size: fn(&T) -> usize,
     ) -> Result<T, StoreError> {
-        let downloads = &mut self.stats.borrow_mut().downloads;
+        let mut stats = self.stats.borrow_mut();
         match &result {
-            Ok(value) => downloads.add(size(value) as u64),
-            Err(_) => downloads.errors += 1,
+            Ok(value) => {
+                stats.downloads.add(size(value) as u64);
+                // Other objects prove nothing, because a store may have archived only the old ones.
+                stats.failed_download.take_if(|(failed, _)| failed.as_str() == key);
+            }
+            Err(error) => {
+                stats.downloads.errors += 1;
+                if is_refusal(error) && stats.failed_download.is_none() {
+                    stats.failed_download = Some((key.to_owned(), error.to_string()));
+                }
+            }
         }
         result
     }
+}
+
+/// Missing and corrupt objects have a counter of their own.
+const fn is_refusal(error: &StoreError) -> bool {
+    !matches!(error.kind, ErrorKind::NotFound | ErrorKind::Corrupt)
 }
 
 fn split(

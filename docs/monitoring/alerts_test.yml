@@ -166,6 +166,44 @@ tests:
           - labels: ALERTS{alertname="MillraceBrokerFenced", alertstate="firing", severity="warning", instance="b"}
             value: 1
 
+  - name: states of a node that need an operator if they last
+    interval: 1m
+    input_series:
+      - series: millrace_writes_stalled{instance="a"}
+        values: 0x30 1x10
+      - series: millrace_ready{instance="a"}
+        values: 1x20 0x20
+      - series: millrace_quorum_observer{instance="a"}
+        values: 0x20 1x20
+      - series: millrace_log_dir_quarantined{instance="a", log_dir="/data"}
+        values: 0x20 1x20
+      - series: millrace_retention_suspended{instance="a"}
+        values: 0x20 1x20
+      - series: millrace_tiering_store_readable{instance="a"}
+        values: 1x20 0x20
+      - series: millrace_tiering_failing_deletions{instance="a"}
+        values: 0x20 1x20
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 23m
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 40m
+        exp_samples:
+          - labels: ALERTS{alertname="MillraceDiskHangs", alertstate="firing", severity="critical", instance="a"}
+            value: 1
+          - labels: ALERTS{alertname="MillraceNotReady", alertstate="firing", severity="warning", instance="a"}
+            value: 1
+          - labels: ALERTS{alertname="MillraceControllerWithoutVote", alertstate="firing", severity="warning", instance="a"}
+            value: 1
+          - labels: ALERTS{alertname="MillraceRecordsQuarantined", alertstate="firing", severity="warning", instance="a", log_dir="/data"}
+            value: 1
+          - labels: ALERTS{alertname="MillraceRetentionSuspended", alertstate="firing", severity="warning", instance="a"}
+            value: 1
+          - labels: ALERTS{alertname="MillraceRemoteReadsFailing", alertstate="firing", severity="critical", instance="a"}
+            value: 1
+          - labels: ALERTS{alertname="MillraceRemoteDeletionsFailing", alertstate="firing", severity="warning", instance="a"}
+            value: 1
+
   - name: corrupt records
     interval: 1m
     input_series:

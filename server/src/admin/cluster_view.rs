@@ -106,7 +106,8 @@ impl<'r> ClusterView<'r> {
         offsets.truncate(max);
         let mut unread = BTreeMap::<ShardId, Vec<usize>>::new();
         for (index, offset) in offsets.iter().enumerate() {
-            if offset.lag.is_some_and(|lag| lag > 0)
+            if offset.lag.is_some()
+                && offset.lag_ms.is_none()
                 && let Some(partition) = partitions.get(&(offset.topic, offset.partition))
             {
                 unread.entry(partition.shard).or_default().push(index);
@@ -197,7 +198,8 @@ fn committed_offsets<'r>(
     all.map(|(topic, (partition, offset))| {
         let log = partitions.get(&(topic, partition)).and_then(|partition| partition.stats.log);
         let lag = log.map(|log| (log.high_watermark - offset).max(0));
-        let lag_ms = lag.filter(|lag| *lag == 0);
+        // Deleted records have no age, or the alerts would fire although nothing is left to read.
+        let lag_ms = log.filter(|log| offset.max(log.log_start) >= log.high_watermark).map(|_| 0);
         CommittedOffset { group: &group.group_id, topic, partition, offset, lag, lag_ms }
     })
 }

@@ -31,6 +31,7 @@ fn report(shard: ShardId, inventory: Inventory) -> ShardReport {
         slowest: Vec::new(),
         fetch: Box::default(),
         stats: millrace_engine::shard::stats::ShardStats::default(),
+        is_retention_suspended: false,
         inventory,
     }
 }

@@ -42,6 +42,7 @@ pub(super) fn put_controller(out: &mut Exposition, gauges: &ControllerGauges) {
             &gauges.log_end_offset,
         ),
         ("millrace_quorum_voters", "Voters of the quorum.", &gauges.voters),
+        ("millrace_quorum_observer", "Whether this controller has no vote.", &gauges.observer),
         (
             "millrace_quorum_unreachable_voters",
             "Voters that do not answer the leader; 0 on other nodes.",

@@ -10,6 +10,7 @@ use super::AdminState;
 use super::authentication_metrics::put_authentications;
 use super::cluster_view::ClusterView;
 use super::controller_metrics::put_controller;
+use super::health::Health;
 use super::kafka_metrics::put_kafka_metrics;
 use super::process::ProcessStats;
 use super::prometheus::{Exposition, MetricFamily, MetricType};
@@ -38,6 +39,12 @@ pub(super) fn exposition(
     put_counters(&mut out, &broker.counters);
     put_engine(&mut out, reports);
     put_replication(&mut out, reports);
+    let help = "Whether a write to a disk has made no progress for 10 seconds.";
+    out.family(MetricType::Gauge, "millrace_writes_stalled", help)
+        .put(&[], u8::from(broker.has_stalled_writes()));
+    let help = "Whether retention and compaction are suspended.";
+    out.family(MetricType::Gauge, "millrace_retention_suspended", help)
+        .put(&[], u8::from(reports.iter().any(|it| it.is_retention_suspended)));
     let timeout_ms_max = broker.config.transactions.coordinator.timeout_ms_max;
     put_transactions(&mut out, reports, timeout_ms_max.into());
     put_verifications(&mut out, &broker.counters);
@@ -83,6 +90,8 @@ fn put_broker(out: &mut Exposition, broker: &AdminState) {
         family.put(&[("log_dir", &log_dir.path.display())], u8::from(log_dir.is_online));
     }
     put_disk_space(out, broker);
+    out.family(MetricType::Gauge, "millrace_ready", "Whether /readyz succeeds.")
+        .put(&[], u8::from(Health::current(broker).is_ready()));
     let help = "Repeated warnings and errors that were counted instead of logged.";
     let suppressed = broker.repeated_warnings.suppressed();
     out.family(MetricType::Counter, "millrace_log_lines_suppressed_total", help)

@@ -20,6 +20,7 @@ pub mod queue;
 mod quota_metrics;
 mod share_metrics;
 mod stages;
+pub(crate) mod stalled_writes;
 mod tiering_metrics;
 mod tls_metrics;
 mod transaction_metrics;
@@ -78,6 +79,7 @@ pub struct AdminState {
     console: OnceLock<ConsoleMount>,
     /// A shard that does not respond, or [`NO_SHARD`].
     stuck_shard: AtomicU32,
+    has_stalled_writes: AtomicBool,
     repeated_warnings: RepeatedWarnings,
     /// Whether the last response with metrics left out partitions or groups.
     was_truncated: AtomicBool,
@@ -111,6 +113,7 @@ impl AdminState {
             controller: OnceLock::new(),
             console: OnceLock::new(),
             stuck_shard,
+            has_stalled_writes: AtomicBool::new(false),
             repeated_warnings,
             was_truncated: AtomicBool::new(false),
         }
@@ -170,6 +173,14 @@ impl AdminState {
     /// Sets the shard that does not respond, if there is one.
     pub fn set_stuck_shard(&self, shard: Option<ShardId>) {
         self.stuck_shard.store(shard.map_or(NO_SHARD, u32::from), Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_stalled_writes(&self, are_stalled: bool) {
+        self.has_stalled_writes.store(are_stalled, Ordering::Relaxed);
+    }
+
+    fn has_stalled_writes(&self) -> bool {
+        self.has_stalled_writes.load(Ordering::Relaxed)
     }
 
     /// Logs when the metrics begin to leave out partitions or groups.

@@ -15,6 +15,13 @@ impl AdminState {
         (health != Health::Running { offline_log_dirs: 0 }).then(|| health.message())
     }
 
+    /// The lines that this state contributes to `api/conditions.rs`.
+    pub(crate) fn conditions(&self) -> Vec<String> {
+        let stalled =
+            self.has_stalled_writes().then(|| "stalled-writes=no progress for 10 s".to_owned());
+        stalled.into_iter().chain(self.problem().map(|it| format!("readiness={it}"))).collect()
+    }
+
     /// When the certificates of each listener expire.
     pub fn certificates(&self) -> Vec<Certificate> {
         let all = self.config.tls.contexts.iter().filter_map(|(listener, context)| {

@@ -9,6 +9,7 @@ use crossbeam_queue::ArrayQueue;
 use millrace_engine::group::stats::GroupStats;
 use millrace_engine::io::Env;
 use millrace_engine::metadata::MetadataImage;
+use millrace_engine::metadata::broker_config::BrokerOverrides;
 use millrace_engine::shard::call::GetStats;
 use millrace_engine::shard::inventory::{
     CountMarkers, EstimateTimestamps, ListGroups, ListPartitions, PartitionStats,
@@ -79,6 +80,8 @@ pub struct ShardReport {
     pub fetch: Box<FetchHistograms>,
     /// Counters of the engine.
     pub stats: ShardStats,
+    /// `millrace.retention.suspended`.
+    pub is_retention_suspended: bool,
     /// Empty unless requested.
     pub inventory: Inventory,
 }
@@ -222,6 +225,8 @@ async fn report<E: Env>(ctx: &Broker<E>, content: ReportContent) -> ShardReport 
         fetch: Box::new(stages.fetch.clone()),
         slowest: slowest_since.map_or_else(Vec::new, |at| stages.slowest.since(at)),
         stats,
+        is_retention_suspended: BrokerOverrides::of(&ctx.image().configs, ctx.node_id())
+            .suspends_retention(),
         inventory,
     }
 }

@@ -22,6 +22,7 @@ use super::activity::Activity;
 use super::api_error::ControllerUnavailable;
 use super::authorization::{AuditLog, Authorizer, configured_authorizer};
 use super::auto_create::Creations;
+use super::conditions::NodeConditions;
 use super::init_producer_id::ProducerIds;
 use super::peer::Peer;
 use super::quotas::ClientQuotas;
@@ -77,6 +78,7 @@ pub struct Broker<E: Env> {
     pub(crate) acceptor: OnceCell<Weak<dyn Any>>,
     /// Reports to the consoles of other brokers.
     pub(crate) reporter: OnceCell<Reporter>,
+    pub(crate) node_conditions: OnceCell<NodeConditions>,
     pub(crate) share: ShareGroups,
     pub(crate) tiering: HostedTiering,
     pub(super) transaction_requests: TransactionRequests,
@@ -145,6 +147,7 @@ impl<E: Env> Broker<E> {
             creations: RefCell::default(),
             acceptor: OnceCell::new(),
             reporter: OnceCell::new(),
+            node_conditions: OnceCell::new(),
             share: ShareGroups::default(),
             tiering: HostedTiering::default(),
             transaction_requests: TransactionRequests::default(),

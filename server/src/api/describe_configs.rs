@@ -4,7 +4,8 @@
 //! value, optionally with synonyms (KIP-226), and from version 3 with types and documentation (KIP-569). An empty broker
 //! name requests the dynamic default configuration of all brokers. Loggers have their levels as settings.
 //!
-//! A broker with tiered storage also has [`TIERING_STATUS`], and every broker [`QUARANTINED`], but only for a request that names them.
+//! A broker with tiered storage also has [`TIERING_STATUS`], and every broker [`QUARANTINED`] and [`CONDITIONS`], but only for a
+//! request that names them.
 
 use millrace_engine::codec::Str;
 use millrace_engine::io::Env;
@@ -16,7 +17,7 @@ use millrace_engine::types::NodeId;
 
 use super::api_error::ApiError;
 use super::authorization::Operation;
-use super::{Broker, RequestContext, loggers};
+use super::{Broker, RequestContext, conditions, loggers};
 use crate::config::describe::{
     ConfigEntry, ConfigSource, ConfigSynonym, describe_broker, describe_broker_defaults,
     describe_client_metrics, describe_group, describe_topic,
@@ -34,6 +35,8 @@ use crate::tiering_calls::with_tiering;
 const TIERING_STATUS: &str = "millrace.tiering.status";
 /// The number of quarantined directories, for `health` too.
 const QUARANTINED: &str = "millrace.quarantined.directories";
+/// The other problems of the broker.
+const CONDITIONS: &str = "millrace.conditions";
 
 pub(super) async fn handle<E: Env>(
     broker: &Broker<E>,
@@ -45,7 +48,10 @@ pub(super) async fn handle<E: Env>(
         |name| broker.controller.is_none() && request.resources.iter().any(|it| asks_for(it, name));
     let status = if is_asked(TIERING_STATUS) { tiering_status(broker).await } else { None };
     let quarantined = if is_asked(QUARANTINED) { Some(quarantined(broker).await) } else { None };
-    let states: Vec<_> = status.into_iter().chain(quarantined).collect();
+    let mut states: Vec<_> = status.into_iter().chain(quarantined).collect();
+    if is_asked(CONDITIONS) {
+        states.push(state(CONDITIONS, conditions::describe(broker).await));
+    }
     let (image, config) = (broker.image(), broker.current_config());
     let unknown =
         request.resources.iter().find(|resource| !is_known_resource_type(resource.resource_type));

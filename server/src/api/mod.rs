@@ -38,6 +38,7 @@ mod alter_replica_log_dirs;
 mod alter_share_group_offsets;
 mod alter_user_scram_credentials;
 mod api_versions;
+mod conditions;
 mod consumer_group_describe;
 mod consumer_group_heartbeat;
 mod create_acls;

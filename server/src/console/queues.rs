@@ -60,6 +60,10 @@ impl ConsoleQueues {
     pub(crate) fn serve<E: Env>(&self, broker: &Rc<Broker<E>>) {
         let queues = self.clone();
         broker.reporter.get_or_init(|| Arc::new(move |query: &[u8]| queues.encoded_report(query)));
+        let node = Arc::clone(&self.node);
+        broker
+            .node_conditions
+            .get_or_init(|| Box::new(move || Some(node.get()?.upgrade()?.conditions())));
         let (queues, client) = (self.clone(), broker.client.clone());
         let worker = Rc::new(Worker::new(Rc::clone(broker)));
         broker.client.env().spawn(async move {

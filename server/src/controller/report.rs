@@ -4,7 +4,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::thread::{self, Thread};
 
-use millrace_controller::QuorumStatus;
+use millrace_controller::{QuorumStatus, Role};
 use millrace_engine::metadata::MetadataImage;
 
 /// A number that the controller's thread sets.
@@ -32,6 +32,7 @@ pub struct ControllerGauges {
     pub high_watermark: Gauge,
     pub log_end_offset: Gauge,
     pub voters: Gauge,
+    pub observer: Gauge,
     pub unreachable_voters: Gauge,
     pub elections: Gauge,
     pub fenced_brokers: Gauge,
@@ -118,6 +119,7 @@ impl ControllerReport {
         gauges.log_end_offset.set(status.log_end);
         gauges.voters.set(status.voters.len());
         gauges.unreachable_voters.set(status.unreachable_voters);
+        gauges.observer.set(status.role == Role::Observer);
         gauges.elections.set(status.elections);
         let has_majority = status.unreachable_voters * 2 < status.voters.len().max(1);
         let has_quorum = status.is_loaded && status.leader_id.is_some() && has_majority;

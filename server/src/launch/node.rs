@@ -20,6 +20,7 @@ use super::{
     log_dir_location, ready_lines,
 };
 use crate::admin::console::ConsoleMount;
+use crate::admin::stalled_writes::StalledWrites;
 use crate::admin::{AdminState, RunningBroker};
 use crate::cli::Cli;
 use crate::cluster::controlled_shutdown::ControlledShutdown;
@@ -231,6 +232,7 @@ impl Node<'_> {
         let millrace = &self.config.millrace;
         let mut shards = StallDetector::new(millrace.shards, millrace.watchdog_ms);
         let mut controller = StallDetector::new(1, millrace.watchdog_ms);
+        let mut writes = StalledWrites::default();
         let is_supervised = sd_notify::watchdog_enabled().is_some();
         for round in 0_u64.. {
             if round % (REPEATED_WARNINGS_INTERVAL_MS / WATCHDOG_INTERVAL_MS) == 0 {
@@ -238,6 +240,7 @@ impl Node<'_> {
             }
             if let Some(signals) = broker {
                 signals.watchdog.probe();
+                self.admin_state.set_stalled_writes(writes.check(&signals.write_progress));
             }
             if let Some(name) = self.termination.wait(Duration::from_millis(WATCHDOG_INTERVAL_MS)) {
                 tracing::info!("shutting down after {name}");

@@ -1,6 +1,6 @@
 //! The report of `health` and of `migrate check`. Its size does not depend on that of the cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 use serde::Serialize;
@@ -33,6 +33,21 @@ pub enum Subject {
     Group(String),
 }
 
+impl Subject {
+    fn is_internal(&self) -> bool {
+        matches!(self, Self::Topic(name) if name.starts_with("__"))
+    }
+}
+
+/// What `health` and the console conclude from a report.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Status {
+    Healthy,
+    Warning,
+    Unknown,
+    Unhealthy,
+}
+
 #[derive(Serialize)]
 pub struct Finding {
     pub severity: Severity,
@@ -58,12 +73,15 @@ impl Finding {
         self.item_of(Subject::Cluster, item.to_string())
     }
 
+    /// Internal topics come last, because their many partitions would hide those of users.
     pub fn item_of(&mut self, subject: Subject, item: String) -> &mut Self {
         self.count += 1;
-        if self.items.len() < ITEMS_MAX {
-            self.items.push(item);
-            self.subjects.push(subject);
-        }
+        let position =
+            self.subjects.partition_point(|it| subject.is_internal() || !it.is_internal());
+        self.items.insert(position, item);
+        self.subjects.insert(position, subject);
+        self.items.truncate(ITEMS_MAX);
+        self.subjects.truncate(ITEMS_MAX);
         self
     }
 }
@@ -126,6 +144,25 @@ impl Report {
         self.findings.keys().any(|(_, of)| *of == check)
     }
 
+    /// Only a report without any finding is healthy.
+    pub fn status(&self) -> Status {
+        match self.findings().next().map(|it| it.severity) {
+            None => Status::Healthy,
+            Some(Severity::Error | Severity::Refused) => Status::Unhealthy,
+            Some(Severity::CheckFailed | Severity::NotChecked) => Status::Unknown,
+            Some(Severity::Warning | Severity::Differs | Severity::NoEffect) => Status::Warning,
+        }
+    }
+
+    /// The checks that may have missed a problem.
+    pub fn unknown_checks(&self) -> BTreeSet<&'static str> {
+        let unknown = self
+            .findings
+            .keys()
+            .filter(|it| matches!(it.0, Severity::CheckFailed | Severity::NotChecked));
+        unknown.map(|(_, check)| *check).collect()
+    }
+
     /// The message of the most severe finding.
     pub fn headline(&self) -> Option<&str> {
         self.findings().next().map(|it| it.message.as_str())
@@ -140,6 +177,34 @@ impl Report {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn topics_of_users_displace_internal_ones() {
+        let mut report = Report::default();
+        let finding = report.add(Severity::Error, "a", "offline");
+        for name in std::iter::repeat_n("__consumer_offsets", ITEMS_MAX).chain(["b", "__c", "a"]) {
+            finding.item_of(Subject::Topic(name.into()), name.into());
+        }
+        assert_eq!(finding.items[..3], ["b", "a", "__consumer_offsets"]);
+        assert_eq!((finding.items.len(), finding.count), (ITEMS_MAX, ITEMS_MAX + 3));
+        assert!(matches!(&finding.subjects[1], Subject::Topic(name) if name == "a"));
+    }
+
+    #[test]
+    fn report_with_an_incomplete_check_is_not_healthy() {
+        let mut report = Report::default();
+        assert_eq!(report.status(), Status::Healthy);
+        for (severity, check, status) in [
+            (Severity::NotChecked, "a", Status::Unknown),
+            (Severity::Warning, "b", Status::Warning),
+            (Severity::CheckFailed, "c", Status::Unknown),
+            (Severity::Error, "d", Status::Unhealthy),
+        ] {
+            report.add(severity, check, "message");
+            assert_eq!(report.status(), status);
+        }
+        assert_eq!(report.unknown_checks(), BTreeSet::from(["a", "c"]));
+    }
 
     #[test]
     fn report_is_bounded_and_counts_what_it_omits() {

@@ -24,8 +24,8 @@ def finding(console: Console, words: str, seconds: int = 60) -> dict[str, Any]:
                            lambda: f"no finding has {words!r}: {console.get('health')}", seconds)
 
 
-def healthy(console: Console) -> dict[str, Any]:
-    return confluent.until(lambda: (health := console.get("health"))["status"] == "healthy" and health, lambda: console.get("health"), 60)
+def partly_checked(console: Console) -> dict[str, Any]:
+    return confluent.until(lambda: (health := console.get("health"))["status"] == "unknown" and health, lambda: console.get("health"), 60)
 
 
 def fill_first_broker(cluster: SecuredCluster) -> None:
@@ -59,7 +59,7 @@ def expect_nothing_for_bob(cluster: SecuredCluster) -> None:
     """He may not describe the topic, first without and then with Describe on the cluster."""
     from confluent_kafka.admin import AclBinding
     bob = cluster.console("bob")
-    expect("permission Describe" in healthy(bob)["not_checked"][0], "bob is not told what he lacks")
+    expect("permission Describe" in partly_checked(bob)["not_checked"][0], "bob is not told what he lacks")
     expect(refused(bob.get, "rebalance/moves").status == 403, "bob sees moves")
     acl = AclBinding("BROKER", "kafka-cluster", "LITERAL", "User:bob", "*", "DESCRIBE", "ALLOW")
     confluent.wait_for_all(cluster.admin.create_acls([acl]))

@@ -75,7 +75,8 @@ def find_and_repair(broker: Broker) -> None:
     expect("\x1b" not in text and "OK brokers, quorum, partitions" in text, f"the report is {text!r}")
     wait_for(bootstrap, "warnings", options=("--skip", "transactions"))
     apply_remedies(bootstrap, found, {"ID": "1", "TOPIC": "orders", "PARTITION": "0", "OFFSET": "30"})
-    wait_for(bootstrap, "healthy", options=("--max-lag", 27))
+    wait_for(bootstrap, "healthy", options=("--max-lag", 27, "--max-lag-time", 3600))
+    wait_for(bootstrap, "warnings", f"but no members: {group} (lag 27", options=("--max-lag-time", 0))
     run([storage_tool(), "health", "--bootstrap-server", bootstrap])
     restart(bootstrap, 1, code=1, text="without a spare replica would go offline")
     restart(bootstrap, 1, "--allow-single-replicas", code=0, text="WARNING quorum")
@@ -115,7 +116,7 @@ def secured(context: Context) -> None:
         restart(broker.bootstrap, 1, "--allow-single-replicas", code=1, text="not known to be safe")
         confluent.wait_for_all(admin.create_acls([AclBinding("BROKER", "kafka-cluster", "LITERAL", "User:other", "*", "ALL", "ALLOW")]))
         found = wait_for(broker.bootstrap, "unknown", *(f"check_failed {name}" for name in ("quorum", "disks", "groups")), options=options)
-        expect("disks" not in found["passed"], f"passed: {found['passed']}")
+        expect({"brokers", "disks"} <= set(found["unknown"]) - set(found["passed"]), f"passed: {found['passed']}")
 
 
 @check("health: says when it is safe to restart a node, also right after another one has died or hung", **OPTIONS)

@@ -158,6 +158,9 @@ fn start_check(call: &Call<'_>, grants: Grants, latest: Arc<Latest>) -> Result<(
             host.permitted(&user, Operation::Read, Resource::Topic, &[topic]) == Ok(vec![true])
         };
         sampled::check(&monitor, &visible, &may_read, &mut report);
+        if visible.cluster && !may_read_settings {
+            sampled::add_reported_problems(&visible.snapshot, &mut report);
+        }
         *latest.lock() = Some(Arc::new(Verdict::new(&report, grants)));
     };
     sync::spawn("console-health", Box::new(work))

@@ -3,8 +3,8 @@
 use millrace_admin::findings::{Report, Severity, Subject};
 use millrace_admin::health::brokers::SPACE_REMEDY;
 use millrace_admin::health::certificates::check_expiry;
-use millrace_admin::health::groups::{LAG_MAX, add_lagging};
-use millrace_admin::health::{BROKERS, DISKS, GROUPS, TRANSACTIONS, tiering};
+use millrace_admin::health::groups::{GroupLag, Limits, judge};
+use millrace_admin::health::{BROKERS, DISKS, GROUPS, TRANSACTIONS, conditions, tiering};
 use millrace_admin::text::plural;
 
 use crate::monitor::{Monitor, Snapshot};
@@ -40,22 +40,27 @@ pub(super) fn check(
 }
 
 fn check_groups(visible: &Visible, report: &mut Report) {
+    let mut is_incomplete = false;
+    for broker in &visible.snapshot.brokers {
+        is_incomplete |= broker.is_loading_groups();
+    }
     let lags = visible.groups().map(|it| (it, it.lag(&|topic| visible.topic(topic))));
     for (group, lag) in sorted(lags.collect(), &|one, other| other.1.records.cmp(&one.1.records)) {
         let (name, records) = (&group.name, lag.records.unwrap_or(0).unsigned_abs());
-        if lag.beyond_end_partitions > 0 {
-            report
-                .add(Severity::Warning, GROUPS, "groups have committed offsets beyond the end of a log, and can miss new records")
-                .item_of(Subject::Group(name.clone()), name.clone())
-                .remedy("find out whether the log was truncated, then stop the consumers and reset their offsets");
-        }
+        is_incomplete |= lag.unknown_partitions > 0;
+        // A consumer that hangs is evicted, so a group without members may have the same problem as a stuck one.
+        let (limits, is_empty) = (Limits::DEFAULT, group.members == 0);
+        let seconds_max = if is_empty { limits.empty_seconds } else { limits.seconds };
+        let is_overdue = lag.seconds.is_some_and(|it| it > f64::from(seconds_max))
+            || (is_empty && lag.stuck_partitions > 0);
+        let is_beyond_end = lag.beyond_end_partitions > 0;
+        judge(&GroupLag { name, records, is_empty, is_overdue, is_beyond_end }, limits, report);
         if group.lacks_commits() {
             let message =
                 "groups that are marked \"No commits\" have no known lag, so they may be stuck";
             report.add(Severity::NotChecked, GROUPS, message);
         }
-        // A group without members may be a job that runs from time to time.
-        if let Some(since_ms) = lag.stuck_since_ms.filter(|_| group.members > 0) {
+        if let Some(since_ms) = lag.stuck_since_ms.filter(|_| !is_empty) {
             let time = show_time(visible.snapshot.time_ms - since_ms);
             let (message, remedy) = if lag.held_partitions == lag.stuck_partitions {
                 (
@@ -75,9 +80,11 @@ fn check_groups(visible: &Visible, report: &mut Report) {
                     format!("{name} (lag {records}, stuck for {time})"),
                 )
                 .remedy(remedy);
-        } else if records > LAG_MAX {
-            add_lagging(name, records, group.state == "Empty", LAG_MAX, report);
         }
+    }
+    if is_incomplete {
+        let message = "the lag of some groups is unknown, because a coordinator or a leader has not reported it";
+        report.add(Severity::NotChecked, GROUPS, message);
     }
 }
 
@@ -111,18 +118,22 @@ fn check_transactions(
     }
 }
 
-fn check_brokers(monitor: &Monitor, snapshot: &Snapshot, report: &mut Report) {
+/// For users who may not ask the brokers for their conditions.
+pub(super) fn add_reported_problems(snapshot: &Snapshot, report: &mut Report) {
     for broker in &snapshot.brokers {
         let (id, Some(found)) = (broker.metadata.id, &broker.report) else { continue };
         if let Some(problem) = &found.problem {
-            report
-                .add(Severity::Warning, BROKERS, "brokers report a problem")
-                .item(format!("broker {id}: {problem}"))
-                .remedy("read their logs (docs/operate/cluster.md#when-something-fails)");
+            conditions::add_problem(id, problem, report);
         }
         if let Some(problem) = &found.tiering_problem {
             tiering::add_problem(id, problem, report);
         }
+    }
+}
+
+fn check_brokers(monitor: &Monitor, snapshot: &Snapshot, report: &mut Report) {
+    for broker in &snapshot.brokers {
+        let (id, Some(found)) = (broker.metadata.id, &broker.report) else { continue };
         for certificate in &found.certificates {
             let time = match certificate.expires_ms.saturating_sub(snapshot.time_ms) {
                 left @ 0.. => format!("in {}", show_time(left)),

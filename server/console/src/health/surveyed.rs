@@ -6,7 +6,10 @@ use millrace_admin::admin::Admin;
 use millrace_admin::broker_dirs;
 use millrace_admin::configs::{self, ConfigEntries, ConfigKind};
 use millrace_admin::findings::{Report, Severity};
-use millrace_admin::health::{BROKERS, PARTITIONS, QUORUM, THROTTLES, brokers, partitions, voters};
+use millrace_admin::health::{
+    BROKERS, PARTITIONS, QUORUM, THROTTLES, brokers, conditions, partitions, quarantine, tiering,
+    voters,
+};
 use millrace_admin::reassignment::requests;
 use millrace_admin::survey::{Responses, Survey};
 
@@ -19,13 +22,19 @@ pub(super) fn check(host: &Arc<dyn Host>, user: &User, may_read_settings: bool) 
     let Some(survey) = &mut report.or_fail(BROKERS, Survey::begin(admin)) else { return report };
     let mut rates = None;
     if survey.may_describe_cluster {
-        voters::check(survey.quorum(), &mut report);
+        let states =
+            if may_read_settings { conditions::describe(survey) } else { Responses::new() };
+        conditions::check(&states, &mut report);
+        quarantine::check(&states, &mut report);
+        tiering::check(&states, &mut report);
+        voters::check_at_brokers(survey, &states, &mut report);
         let dirs = survey.ask_each(|_, client| broker_dirs::describe(client, Some(&[])));
         brokers::check_disks(&dirs, &mut report);
         if may_read_settings {
             rates = idle_rates(survey);
         } else {
-            let message = "checking replication throttles needs the permission DescribeConfigs on the cluster";
+            let message = "checking throttles, the votes of controllers, and corrupt or quarantined records needs \
+                the permission DescribeConfigs on the cluster";
             report.add(Severity::NotChecked, THROTTLES, message);
         }
     } else {

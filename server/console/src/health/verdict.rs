@@ -1,6 +1,6 @@
 //! The findings of a check, in sentences.
 
-use millrace_admin::findings::{self, Report, Severity};
+use millrace_admin::findings::{self, Report, Severity, Status};
 use millrace_client::clock::unix_ms;
 use serde::Serialize;
 
@@ -12,6 +12,7 @@ use crate::monitor::Snapshot;
 const SUBJECTS_MAX: usize = 10;
 
 pub(crate) struct Verdict {
+    pub(crate) status: &'static str,
     pub(crate) checked_ms: i64,
     /// The most severe come first.
     pub(crate) findings: Vec<Finding>,
@@ -54,7 +55,7 @@ impl Grants {
 #[derive(Serialize)]
 pub(crate) struct Finding {
     check: &'static str,
-    pub(crate) severity: &'static str,
+    severity: &'static str,
     message: String,
     remedy: String,
     subjects: Vec<Subject>,
@@ -94,7 +95,13 @@ impl Verdict {
                 _ => not_checked.push(sentence(&found.message)),
             }
         }
-        Self { checked_ms: unix_ms(), findings, not_checked, grants }
+        let status = match report.status() {
+            Status::Healthy => "healthy",
+            Status::Warning => "warning",
+            Status::Unknown => "unknown",
+            Status::Unhealthy => "critical",
+        };
+        Self { status, checked_ms: unix_ms(), findings, not_checked, grants }
     }
 
     /// The ACLs may have changed since the check. A subject can be newer than the grants.

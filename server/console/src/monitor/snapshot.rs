@@ -150,7 +150,7 @@ impl Snapshot {
 }
 
 impl Broker {
-    pub(super) fn is_loading_groups(&self) -> bool {
+    pub(crate) fn is_loading_groups(&self) -> bool {
         self.report.as_ref().is_some_and(|it| it.is_loading_groups)
     }
 

@@ -23,8 +23,7 @@ fn health(call: &Call<'_>) -> Result<Reply, ApiError> {
     let verdict = call.console.health.verdict(call)?;
     let verdict = verdict.as_deref();
     Reply::json(&Summary {
-        status: verdict
-            .map_or("checking", |it| it.findings.first().map_or("healthy", |it| it.severity)),
+        status: verdict.map_or("checking", |it| it.status),
         checked_ms: verdict.map(|it| it.checked_ms),
         findings: verdict.map_or(&[], |it| &it.findings),
         not_checked: verdict.map_or(&[], |it| &it.not_checked),

@@ -2,6 +2,7 @@
 
 pub mod brokers;
 pub mod certificates;
+pub mod conditions;
 pub mod groups;
 pub mod partitions;
 pub mod quarantine;

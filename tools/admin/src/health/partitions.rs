@@ -92,6 +92,12 @@ pub fn check(
             .item_of(Subject::Topic(topic.clone()), show(topic, partition))
             .remedy(remedy);
     }
+    // The metadata show the failure of a leader only after its session has expired, and never without a quorum.
+    for id in survey.brokers.iter().filter(|it| it.failure.is_some()).map(|it| it.node.id) {
+        if all(&survey.metadata).any(|(_, it)| it.leader_id == id) {
+            report.fail(PARTITIONS, format!("broker {id} leads partitions, but is unreachable"));
+        }
+    }
     report.or_fail(PARTITIONS, read).map(|()| throttled)
 }
 
@@ -109,7 +115,7 @@ pub fn check_transactions(survey: &mut Survey<'_>, idle_ms: i64, report: &mut Re
         let (id, offset) = (it.producer.producer_id, it.producer.current_txn_start_offset);
         report
             .add(Severity::Error, TRANSACTIONS, "hanging transactions block read_committed consumers")
-            .item(format!("{} (producer {id}, start offset {offset})", it.partition))
+            .item_of(Subject::Topic(it.partition.topic.clone()), format!("{} (producer {id}, start offset {offset})", it.partition))
             .remedy(
                 "`millrace-tools transactions abort --topic TOPIC --partition PARTITION --start-offset OFFSET` \
                  (docs/use/transactions.md#hanging-transactions)",

@@ -3,41 +3,28 @@
 use millrace_formats::types::NodeId;
 
 use super::TIERING;
-use crate::configs::{self, ConfigEntries, ConfigKind, config_value};
+use crate::configs::{ConfigEntries, config_value};
 use crate::findings::{Report, Severity};
-use crate::survey::{Responses, Survey};
+use crate::survey::Responses;
 
 /// A broker of millrace describes this like a setting, if a request names it.
-const STATUS: &str = "millrace.tiering.status";
+pub(super) const STATUS: &str = "millrace.tiering.status";
+pub(super) const ENABLE: &str = "remote.log.storage.system.enable";
 
 /// Returns whether any broker is configured for tiered storage.
-pub fn check(
-    survey: &mut Survey<'_>,
-    settings: &Responses<ConfigEntries>,
-    report: &mut Report,
-) -> bool {
-    if !settings.values().flatten().any(is_enabled) {
+pub fn check(states: &Responses<ConfigEntries>, report: &mut Report) -> bool {
+    if !states.values().flatten().any(is_enabled) {
         return false;
     }
-    let responses = survey.ask_each(|id, client| {
-        let found = configs::describe(
-            client,
-            ConfigKind::Broker,
-            &[id.to_string()],
-            Some(&[STATUS]),
-            false,
-        );
-        Ok(found?.pop().unwrap_or_default().1)
-    });
-    for (id, entries) in responses {
-        let Some(entries) = report.or_fail(TIERING, entries) else { continue };
-        let (severity, message) = match config_value(&entries, STATUS) {
+    for (&id, entries) in states {
+        let Some(entries) = report.or_fail(TIERING, entries.as_ref()) else { continue };
+        let (severity, message) = match config_value(entries, STATUS) {
             Some("ok") => continue,
             Some(problem) => {
                 add_problem(id, problem, report);
                 continue;
             }
-            None if settings.get(&id).into_iter().flatten().all(is_enabled) => {
+            None if is_enabled(entries) => {
                 (Severity::NotChecked, "brokers do not report the state of their store")
             }
             None => {
@@ -58,5 +45,5 @@ pub fn add_problem(broker: NodeId, problem: &str, report: &mut Report) {
 }
 
 fn is_enabled(settings: &ConfigEntries) -> bool {
-    config_value(settings, "remote.log.storage.system.enable") == Some("true")
+    config_value(settings, ENABLE) == Some("true")
 }

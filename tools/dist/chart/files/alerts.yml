@@ -10,12 +10,28 @@ groups:
           summary: "{{ $labels.instance }} does not respond"
           description: Prometheus cannot read the metrics of the broker. Check the process and its log.
 
+      - alert: MillraceNotReady
+        expr: millrace_ready == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is not ready"
+          description: The response of /readyz and the log of the node have the reason.
+
       - alert: MillraceLogDirOffline
         expr: millrace_log_dir_online == 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.log_dir }} on {{ $labels.instance }} is offline"
           description: The log directory had an I/O error, so its partitions are offline. Repair the disk, then restart the broker.
+
+      - alert: MillraceDiskHangs
+        expr: millrace_writes_stalled == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Writes of {{ $labels.instance }} do not complete"
+          description: A disk hangs, or its file system is frozen. Producers wait, unless other replicas take over.
 
       - alert: MillracePartitionsOffline
         expr: >-
@@ -72,6 +88,14 @@ groups:
           summary: "{{ $labels.instance }} cannot reach {{ $value }} voters"
           description: Another failure may leave the controllers without a majority. See kafka-metadata-quorum describe --replication.
 
+      - alert: MillraceControllerWithoutVote
+        expr: millrace_quorum_observer == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The controller on {{ $labels.instance }} is not a voter"
+          description: It cannot replace a controller that fails. Add it with `millrace-tools metadata-quorum add-controller`.
+
       - alert: MillraceFrequentElections
         # A rolling restart causes at most one election for each of five controllers.
         expr: increase(millrace_quorum_elections_total[15m]) > 6
@@ -94,6 +118,22 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} found corrupt records"
           description: The log of the broker names the files and offsets. All other records stay readable.
+
+      - alert: MillraceRecordsQuarantined
+        expr: millrace_log_dir_quarantined > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.log_dir }} on {{ $labels.instance }} has quarantined directories"
+          description: Adopt or remove them. See docs/operate/quarantine.md.
+
+      - alert: MillraceRetentionSuspended
+        expr: millrace_retention_suspended == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} deletes no old records"
+          description: Its disks fill up. See "Suspended retention" in docs/operate/quarantine.md.
 
       - alert: MillraceDiskAlmostFull
         expr: millrace_log_dir_free_bytes / millrace_log_dir_size_bytes < 0.1
@@ -256,6 +296,22 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot write to its object store"
           description: Its disks fill up until uploads resume. `millrace-tools health` has the cause. See "Failures" in docs/operate/tiered-storage.md.
+
+      - alert: MillraceRemoteReadsFailing
+        expr: millrace_tiering_store_readable == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot read from its object store"
+          description: Consumers get no remote records. `millrace-tools health` has the cause.
+
+      - alert: MillraceRemoteDeletionsFailing
+        expr: millrace_tiering_failing_deletions > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot delete from its object store"
+          description: Expired records stay in the bucket. `millrace-tools health` has the cause.
 
       - alert: MillraceUploadsFailing
         expr: millrace_tiering_failing_partitions > 0 or millrace_tiering_metadata_loaded == 0

@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use millrace_admin::admin::Admin;
-use millrace_admin::findings::{Report, Severity};
+use millrace_admin::findings::{Report, Severity, Status};
+use millrace_admin::health::groups::Limits;
 use millrace_admin::health::{
     BROKERS, CERTIFICATES, DISKS, GROUPS, PARTITIONS, QUORUM, THROTTLES, TIERING, TRANSACTIONS,
-    brokers, groups, partitions, quarantine, tiering, voters,
+    brokers, conditions, groups, partitions, quarantine, tiering, voters,
 };
 use millrace_admin::survey::Survey;
 use millrace_client::request_error::RequestError;
@@ -44,8 +45,11 @@ pub(super) struct HealthArgs {
     #[arg(long, requires = "restart")]
     allow_single_replicas: bool,
     /// Report groups that have more unread records.
-    #[arg(long, value_name = "RECORDS", default_value_t = groups::LAG_MAX, conflicts_with = "restart")]
+    #[arg(long, value_name = "RECORDS", default_value_t = Limits::DEFAULT.records, conflicts_with = "restart")]
     max_lag: u64,
+    /// Report groups that have older unread records. The default is 600, and 90 for groups without members.
+    #[arg(long, value_name = "SECONDS", conflicts_with = "restart")]
+    max_lag_time: Option<u32>,
     /// Report hanging transactions whose last record is older.
     #[arg(long, value_name = "MINUTES", default_value_t = 15, conflicts_with = "restart")]
     max_transaction_timeout: u32,
@@ -63,7 +67,10 @@ impl HealthArgs {
         }
         let mut report = Report::default();
         let mut checks = if admin.locator.asks_controllers() {
-            voters::check(admin.locator.find_leader(&mut admin.cluster), &mut report);
+            voters::check_at_controllers(
+                admin.locator.find_leader(&mut admin.cluster),
+                &mut report,
+            );
             let message = "controllers describe only the quorum";
             report.add(Severity::NotChecked, BROKERS, message).remedy("use --bootstrap-server");
             vec![QUORUM]
@@ -76,18 +83,34 @@ impl HealthArgs {
             out.line(format!("OK {}", checks.join(", ")))?;
         }
         out.extend("passed", checks);
-        let (status, text, code) = if report.has(Severity::Error) {
-            ("unhealthy", "The cluster is unhealthy.", ExitCode::FAILURE)
-        } else if report.has(Severity::CheckFailed) {
-            ("unknown", "The health of the cluster is unknown.", ExitCode::FAILURE)
-        } else if report.headline().is_some() {
-            ("warnings", "No errors were found, but see above.", ExitCode::SUCCESS)
-        } else {
-            ("healthy", "The cluster is healthy.", ExitCode::SUCCESS)
+        let unknown = Vec::from_iter(report.unknown_checks());
+        if !unknown.is_empty() {
+            out.line(format!("UNKNOWN {}", unknown.join(", ")))?;
+        }
+        out.extend("unknown", unknown);
+        let has_failed = report.has(Severity::Error) || report.has(Severity::CheckFailed);
+        let (status, text) = match report.status() {
+            Status::Unhealthy => ("unhealthy", "The cluster is unhealthy."),
+            // Scripts that ask controllers rely on `warnings` to tell a working quorum from an unknown one.
+            Status::Unknown if has_failed || !admin.locator.asks_controllers() => {
+                ("unknown", "The health of the cluster is unknown.")
+            }
+            Status::Unknown | Status::Warning => {
+                ("warnings", "No errors were found, but see above.")
+            }
+            Status::Healthy => ("healthy", "The cluster is healthy."),
         };
         out.set("status", status);
         out.line(text)?;
-        Ok(code)
+        Ok(if has_failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+    }
+
+    fn lag_limits(&self) -> Limits {
+        Limits {
+            records: self.max_lag,
+            seconds: self.max_lag_time.unwrap_or(Limits::DEFAULT.seconds),
+            empty_seconds: self.max_lag_time.unwrap_or(Limits::DEFAULT.empty_seconds),
+        }
     }
 
     /// Returns the checks that have run.
@@ -100,25 +123,34 @@ impl HealthArgs {
         let mut checks = vec![BROKERS, QUORUM, PARTITIONS, DISKS, THROTTLES];
         let dirs = survey.log_dirs();
         let configs = survey.broker_configs();
-        voters::check(survey.quorum(), report);
+        let states = conditions::describe(survey);
+        conditions::check(&states, report);
+        voters::check_at_brokers(survey, &states, report);
         survey.check_hidden_topics(&dirs, PARTITIONS, report);
         let topics: Vec<_> = survey.metadata.topics.keys().cloned().collect();
         let throttled_topics = partitions::check(survey, &topics, report);
         brokers::check_disks(&dirs, report);
-        quarantine::check(survey, report);
+        quarantine::check(&states, report);
         brokers::check_throttles(survey, (&configs, &dirs), throttled_topics, report);
-        checks.extend(tiering::check(survey, &configs, report).then_some(TIERING));
+        checks.extend(tiering::check(&states, report).then_some(TIERING));
         if !self.skip.contains(&Optional::Certificates) {
             checks.extend(certificates::check(survey, &configs, report).then_some(CERTIFICATES));
         }
         if !self.skip.contains(&Optional::Groups) {
-            groups::check(survey, self.max_lag, report);
+            groups::check(survey, self.lag_limits(), report);
             checks.push(GROUPS);
         }
         if !self.skip.contains(&Optional::Transactions) {
             let idle_ms = i64::from(self.max_transaction_timeout) * 60_000;
             partitions::check_transactions(survey, idle_ms, report);
             checks.push(TRANSACTIONS);
+        }
+        for &check in checks.iter().filter(|it| [DISKS, TIERING, CERTIFICATES].contains(*it)) {
+            for id in &survey.fenced {
+                report
+                    .add(Severity::NotChecked, check, "fenced brokers were not asked")
+                    .item(format!("broker {id}"));
+            }
         }
         // This is last, because a broker may have failed during any check.
         brokers::check(survey, report);

@@ -8,7 +8,7 @@ use millrace::protocol::messages::metadata::MetadataResponsePartition;
 use millrace_admin::admin::Admin;
 use millrace_admin::broker_dirs;
 use millrace_admin::configs::config_value;
-use millrace_admin::findings::{Report, Severity};
+use millrace_admin::findings::{Report, Severity, Subject};
 use millrace_admin::health::partitions::{self, MIN_IN_SYNC};
 use millrace_admin::health::{BROKERS, PARTITIONS, QUORUM, voters};
 use millrace_admin::quorum::{Quorum, Replica};
@@ -182,7 +182,7 @@ impl Restart {
             let which = if replicas.can_spare_one() { "" } else { " without a spare replica" };
             report
                 .add(severity, PARTITIONS, format!("partitions{which} {effect}"))
-                .item(partitions::show(topic, it))
+                .item_of(Subject::Topic(topic.clone()), partitions::show(topic, it))
                 .remedy(remedy);
         }
     }

@@ -16,11 +16,11 @@ export interface Finding {
 /** GET health */
 export interface Health {
   /** `checking` until the first result: ask again in a second. */
-  status: "checking" | "healthy" | "warning" | "critical";
+  status: "checking" | "healthy" | "unknown" | "warning" | "critical";
   checked_ms: number | null;
   /** The most severe come first. */
   findings: Finding[];
-  /** Sentences about checks that were left out, usually for lack of a permission. They are not problems. */
+  /** Sentences about checks that were left out, usually for lack of a permission. With any, the status is not `healthy`. */
   not_checked: string[];
   command: string;
 }

@@ -7,13 +7,13 @@ import {
   Badge, Command, Disclosure, Failure, format, groupUrl, Icon, Prose, sentence, Text, Time, topicUrl, useQuery, visible,
 } from "../../ui";
 
-const TONES = { checking: "info", healthy: "good", warning: "warning", critical: "bad" } as const;
+const TONES = { checking: "info", healthy: "good", unknown: "info", warning: "warning", critical: "bad" } as const;
 const LABELS = { warning: "Warning", critical: "Critical" };
 
 function headline(health: Health | undefined, problems: number): string {
   if (!health || health.status === "checking") return "Checking the cluster…";
   if (problems) return `${format.plural(problems, "problem needs", "problems need")} attention`;
-  return health.not_checked.length ? "No problems in what could be checked" : "The cluster is healthy";
+  return health.status === "unknown" ? "The health is unknown, because not everything could be checked" : "The cluster is healthy";
 }
 
 export function HealthCard() {

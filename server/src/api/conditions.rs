@@ -1,0 +1,29 @@
+//! The problems of this broker that no response of Kafka's protocol shows. `health` and the console ask for them with DescribeConfigs.
+
+use millrace_engine::io::Env;
+use millrace_engine::shard::call::GetStats;
+
+use super::Broker;
+
+/// Returns the conditions that only the admin port knows.
+pub(crate) type NodeConditions = Box<dyn Fn() -> Option<Vec<String>>>;
+
+/// A line `name=detail` for each problem. `tools/admin/src/health/conditions.rs` turns the names into findings.
+pub(super) async fn describe<E: Env>(broker: &Broker<E>) -> String {
+    let client = &broker.client;
+    let calls: Vec<_> = (0..client.shards()).map(|shard| client.call(shard, GetStats)).collect();
+    let (mut failed, mut corrupt, mut lost) = (0, 0, 0);
+    for call in calls {
+        let stats = call.await;
+        failed += stats.partitions_failed as u64;
+        corrupt += stats.corrupt_ranges;
+        lost += stats.unrecoverable_tails as u64;
+    }
+    let counts = [("failed-replicas", failed), ("corrupt-ranges", corrupt), ("lost-tails", lost)];
+    let counts = counts.into_iter().filter(|(_, count)| *count > 0);
+    let mut lines: Vec<_> = counts.map(|(name, count)| format!("{name}={count}")).collect();
+    let rejected = broker.config.tls.contexts.iter().filter(|(_, context)| context.has_failed());
+    lines.extend(rejected.map(|(name, _)| format!("rejected-certificates=listener {name}")));
+    lines.extend(broker.node_conditions.get().and_then(|get| get()).unwrap_or_default());
+    lines.join("\n")
+}

@@ -1,4 +1,4 @@
-"""A small S3 server in memory that is slow, throttles, or ignores conditional writes. It has no multipart uploads."""
+"""A small S3 server in memory that is slow, throttles, denies, or ignores conditional writes. It has no multipart uploads."""
 
 import hashlib
 import re
@@ -8,6 +8,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 import object_store
+
+DENIED = b"<Error><Code>AccessDenied</Code></Error>"
 
 
 class Bucket(ThreadingHTTPServer):
@@ -20,6 +22,7 @@ class Bucket(ThreadingHTTPServer):
         self.settings = object_store.bucket_at(f"http://127.0.0.1:{self.server_port}") | object_store.KEYS
         self.objects: dict[str, bytes] = {}
         self.delay_seconds, self.is_throttling, self.has_conditions = 0.0, False, True
+        self.denies_downloads = self.denies_deletions = False
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def handle_error(self, request, client_address):
@@ -62,6 +65,8 @@ class _Handler(BaseHTTPRequestHandler):
             self.answer(200, self.listing())
         elif is_segment and self.server.is_throttling:
             self.answer(503, b"<Error><Code>SlowDown</Code></Error>")
+        elif self.key().endswith(".log") and self.server.denies_downloads:
+            self.answer(403, DENIED)
         elif content is None:
             self.answer(404)
         elif "Range" in self.headers:
@@ -81,6 +86,9 @@ class _Handler(BaseHTTPRequestHandler):
 
     def do_POST(self):
         keys = re.findall("<Key>(.*?)</Key>", self.body().decode())
+        if self.server.denies_deletions:
+            self.answer(403, DENIED)
+            return
         for key in keys:
             self.server.objects.pop(key, None)
         self.answer(200, f"<DeleteResult>{''.join(f'<Deleted><Key>{key}</Key></Deleted>' for key in keys)}</DeleteResult>".encode())

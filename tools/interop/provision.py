@@ -389,7 +389,8 @@ def containers():
 PARTS = {"containers": containers, "helm": helm, "kubernetes": kubernetes, "overlay": overlay, "seaweedfs": seaweedfs,
          "freezer": lambda: cgroup("freezer"), "loop": loop, "network": network, "jars": jars, "venv": venv, "kcat": kcat,
          "kafkajs": kafkajs, "rdkafka": rdkafka, "chromium": chromium, "prometheus": prometheus, "applications": applications,
-         "go": go, "custom-resources": custom_resources, "openssl": lambda: package("openssl", "openssl")}
+         "go": go, "memory": lambda: cgroup("memory"),
+         "custom-resources": custom_resources, "openssl": lambda: package("openssl", "openssl")}
 
 
 def provide(names):

@@ -1,0 +1,121 @@
+"""`health`, the console and the alerts agree about problems that the troubleshooting page does not list."""
+
+import re
+import time
+
+from check import FRESH, Context, check, expect
+from client import run
+from cluster import Cluster, Node, storage_tool
+from faulty_bucket import Bucket
+from loop_disk import LoopDisk
+from provision import ROOT
+
+from . import confluent, health_command, wire
+from .controllers import SETTINGS, three_nodes
+from .health_views import expect_agreement, table, watched
+from .monitoring import FILES
+from .release_client import Client
+from .tiered_operations import QUICK, TIERED
+
+ONLY = {"stage": FRESH, "targets": ("millrace",)}
+OPTIONS = {**ONLY, "needs": ("venv", "prometheus"), "seconds": 240}
+MANUAL_JOIN = SETTINGS | {"controller.quorum.auto.join.enable": "false"}
+
+
+@check("health: the manual relates every alert to findings that exist", **ONLY)
+def manual(_context: Context) -> None:
+    alerts = set(re.findall(r"- alert: (\w+)", (FILES / "alerts.yml").read_text()))
+    listed = set(re.findall(r"`((?:Millrace|Kafka)\w+)`", (ROOT / "docs/operate/monitoring.md").read_text()))
+    expect(alerts == listed, f"the table in docs/operate/monitoring.md lacks {alerts - listed}, and has the unknown {listed - alerts}")
+    code = "".join(file.read_text() for crate in ("tools/admin", "server/console") for file in (ROOT / crate).glob("src/health/*.rs"))
+    unknown = [text for text in table() if text not in code]
+    expect(not unknown, f"no check has the findings {unknown}")
+
+
+@check("health: all views report a consumer that hangs, also after it has left its group", **OPTIONS)
+def hung_consumer(context: Context) -> None:
+    with watched(context.fresh(SETTINGS)) as context.broker, Client(context.broker) as client:
+        client.create("orders")
+        client.append("orders", [b"order"] * 10, stamp=int(time.time() - 3600) * 1000)
+        reader = confluent.consumer(context, "shipping")
+        reader.subscribe(["orders"])
+        first = confluent.read(reader, 1)[0]
+        expect_agreement(context.broker, "their lag is unknown: shipping", status="unknown")
+        run([storage_tool(), "health", "--bootstrap-server", context.bootstrap], code=0)
+        reader.commit(message=first, asynchronous=False)
+        expect_agreement(context.broker, "older than 600 seconds: shipping (lag 9)")
+        reader.close()
+        expect_agreement(context.broker, "but no members: shipping (lag 9")
+        client.delete_records("orders", 10)
+        expect_agreement(context.broker, status="healthy")
+        client.commit("shipping", "orders", 0, 11)
+        expect_agreement(context.broker, "beyond the end of a log")
+
+
+def add_votes(cluster: Cluster, controllers: list[Node]) -> None:
+    """Starts a quorum whose only voter is the first controller, and follows the remedy."""
+    for node in cluster.nodes:
+        watched(node).configure()
+    for node in controllers:
+        flag = "--standalone" if node is controllers[0] else "--no-initial-controllers"
+        run([storage_tool(), "storage", "format", "--config", node.file, "--cluster-id", cluster.id, flag])
+    nodes, names = cluster.start().nodes[::-1], "fails: " + "; ".join(f"controller {node.id}" for node in controllers[1:])
+    expect_agreement(nodes, names, status="warnings")
+    at_controllers = ("--bootstrap-controller", cluster.controller_addresses)
+    confluent.until(lambda: names in health_command.findings(health_command.report("health", *at_controllers)), "controllers miss it")
+    for node in controllers[1:]:
+        run([storage_tool(), "metadata-quorum", *at_controllers, "--command-config", node.file, "add-controller"], seconds=90)
+    expect_agreement(nodes, status="healthy")
+    found = health_command.report("health", *at_controllers)
+    expect((found["status"], found["passed"], found["unknown"]) == ("warnings", ["quorum"], ["brokers"]), str(found))
+
+
+@check("health: all views report combined nodes without a vote", **OPTIONS)
+def combined_observers(context: Context) -> None:
+    with three_nodes(context, MANUAL_JOIN) as cluster:
+        add_votes(cluster, cluster.nodes)
+
+
+@check("health: all views report separate controllers without a vote", **OPTIONS, long=True)
+def separate_observers(context: Context) -> None:
+    cluster = Cluster(context.work, brokers=1, overrides=MANUAL_JOIN, controller_kind="millrace")
+    try:
+        add_votes(cluster, list(cluster.controllers.values()))
+    finally:
+        cluster.kill()
+
+
+@check("health: all views report a store that denies reads or deletions, until it allows them", **OPTIONS)
+def denying_store(context: Context) -> None:
+    bucket = Bucket()
+    with watched(context.fresh(SETTINGS | bucket.settings | QUICK)) as broker, Client(broker) as client:
+        client.create("orders", configs=TIERED.items())
+        for end in (1, 2):
+            client.produce("orders", wire.batch([b"order"]))
+            confluent.until(lambda end=end: [int(it.stem) for it in broker.data.glob("orders-0/*.log")] == [end], "it stays local", 60)
+        bucket.denies_downloads = True
+        confluent.until(lambda: wire.fetched(client.call(wire.FETCH, 4, wire.fetch_body("orders", 0)))[0], "the read does not fail", 60)
+        expect_agreement(broker, "remote records cannot be read")
+        bucket.denies_downloads = False
+        expect_agreement(broker, status="healthy")
+        bucket.denies_deletions = True
+        client.delete_records("orders", 1)
+        expect_agreement(broker, "expired objects cannot be deleted")
+        bucket.denies_deletions = False
+        client.delete_records("orders", 2)
+        expect_agreement(broker, status="healthy")
+
+
+@check("health: all views report the hanging disk of a single node", **OPTIONS | {"needs": (*OPTIONS["needs"], "loop")}, long=True)
+def hanging_disk(context: Context) -> None:
+    with (LoopDisk(context.work, "ext4", 256) as disk, watched(context.fresh(SETTINGS | {"log.dirs": disk.path / "data"})) as broker,
+          Client(broker) as client):
+        client.create("orders")
+        client.produce("orders", wire.batch([b"order"]))
+        disk.freeze()
+        try:
+            client.send(wire.request(wire.PRODUCE, 3, wire.produce_body("orders", wire.batch([b"order"]))))
+            expect_agreement(broker, "writes to a disk do not complete", status="unhealthy")
+        finally:
+            disk.thaw()
+        expect_agreement(broker, status="healthy")

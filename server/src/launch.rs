@@ -9,12 +9,15 @@ mod log_dir_location;
 mod log_fields;
 mod node;
 mod open_files;
+mod promotion;
 mod ready_lines;
 mod released;
 #[cfg(test)]
 mod settings_tests;
 mod shard_server;
 mod shutdown_deadline;
+mod start_progress;
+mod startup_topics;
 mod termination;
 mod token_keys;
 mod zookeeper;
@@ -42,9 +45,8 @@ pub use self::shard_server::ServerTemplate;
 use self::termination::TerminationSignals;
 use crate::admin::{AdminError, AdminListener};
 use crate::cli::Cli;
-use crate::config::resource_limits::ResourceLimits;
 use crate::config::tls::ListenerTlsError;
-use crate::config::{BrokerConfig, HostEnvironment, Level, LoadedConfig, document};
+use crate::config::{BrokerConfig, Level, LoadedConfig, document};
 use crate::log_levels;
 use crate::repeated_warnings::RepeatedWarnings;
 
@@ -147,6 +149,14 @@ pub fn run(cli: &Cli) -> ExitCode {
         .with(log)
         .with(repeated.clone())
         .init();
+    // An interrupted check of the configuration must not look like a successful one.
+    let termination = match (!cli.print_config).then(TerminationSignals::install).transpose() {
+        Ok(termination) => termination,
+        Err(error) => {
+            tracing::error!("cannot handle signals: {error}");
+            return ExitCode::FAILURE;
+        }
+    };
     if !cli.print_config {
         tracing::info!("millrace {} is starting", millrace_version::TEXT);
         if millrace_version::IS_DEVELOPMENT_BUILD {
@@ -155,8 +165,7 @@ pub fn run(cli: &Cli) -> ExitCode {
             );
         }
     }
-    let loaded = cli.load(&HostEnvironment::detect());
-    let loaded = match loaded.and_then(|loaded| ResourceLimits::detect().fit(loaded)) {
+    let loaded = match promotion::load(cli) {
         Ok(loaded) => loaded,
         Err(errors) => {
             let problems = errors.problems.iter();
@@ -165,20 +174,20 @@ pub fn run(cli: &Cli) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    if cli.print_config {
+    let Some(termination) = termination else {
         loaded.notices.iter().for_each(log_notice);
         return match print_config(&loaded.config) {
             Ok(()) => ExitCode::SUCCESS,
             Err(_closed) => ExitCode::FAILURE,
         };
-    }
+    };
     let LoadedConfig { config, notices } = loaded;
     if !config.has_broker() {
         // Partly used huge pages would be most of a controller's memory. If a sandbox forbids this, it only uses more.
         rustix::thread::disable_transparent_huge_pages(true).unwrap_or_default();
     }
     let config = Arc::new(config);
-    let result = Resources::acquire(&config);
+    let result = Resources::acquire(&config, termination);
     // An error comes first, so that the warnings do not hide it.
     if let Err(error) = &result {
         log_start_failure(&config, error);
@@ -230,7 +239,10 @@ struct Resources {
 }
 
 impl Resources {
-    fn acquire(config: &BrokerConfig) -> Result<Self, LaunchError> {
+    fn acquire(
+        config: &BrokerConfig,
+        termination: TerminationSignals,
+    ) -> Result<Self, LaunchError> {
         config.tls.open(&config.tls)?;
         token_keys::open(config)?;
         let descriptors = Descriptors::acquire(config)?;
@@ -253,7 +265,7 @@ impl Resources {
             controller_addresses,
             port_reservations,
             admin_port: AdminListener::open(config.admin.as_ref())?,
-            termination: TerminationSignals::install().map_err(engine_error)?,
+            termination,
         })
     }
 }

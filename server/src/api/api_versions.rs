@@ -40,6 +40,8 @@ pub(super) async fn handle<E: Env>(
     let registered = registration.iter().flat_map(|broker| &broker.features);
     let (served, supported) = if broker.controller.is_some() {
         (on_controller::SERVED, supported_features())
+    } else if broker.join_request.is_some() {
+        (super::before_quorum::SERVED, supported_features())
     } else {
         let quorum = registered.filter(|feature| feature.name == *KRAFT_VERSION).cloned();
         (SERVED, feature_ranges().into_iter().chain(quorum).collect())

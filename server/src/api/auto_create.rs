@@ -232,6 +232,10 @@ pub(super) fn new_topic<E: Env>(broker: &Broker<E>, name: &str) -> NewTopic {
 }
 
 fn ordinary_topic<E: Env>(broker: &Broker<E>, name: &str) -> NewTopic {
+    // A client may ask for it before the broker has created it.
+    if let Some(topic) = broker.config.startup_topics.iter().find(|topic| topic.name == name) {
+        return topic.clone();
+    }
     // As in Kafka, the default of the controllers applies (-1) unless a broker of a cluster has its own.
     let is_own = |name| broker.controllers.is_some() && broker.config.settings.is_explicit(name);
     let partitions = i32::try_from(broker.config.topics.partitions).unwrap_or(i32::MAX);

@@ -5,6 +5,7 @@ use std::cell::{OnceCell, RefCell};
 use std::fmt;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use millrace_engine::codec::Str;
 use millrace_engine::io::Env;
@@ -62,6 +63,8 @@ pub struct Broker<E: Env> {
     pub controllers: Option<Controllers<E>>,
     /// The controller of a quorum, if the handlers serve its listeners and not those of a broker.
     pub controller: Option<Rc<QuorumController<E>>>,
+    /// Whether a broker wants to join, if the handlers serve the controller listeners of a single node.
+    pub(crate) join_request: Option<Arc<AtomicBool>>,
     /// The request and connection counters of this shard.
     pub metrics: Metrics,
     /// How long Produce and Fetch requests spent in each stage.
@@ -140,6 +143,7 @@ impl<E: Env> Broker<E> {
             cluster_id: cluster_id.into(),
             controllers: None,
             controller: None,
+            join_request: None,
             metrics: Metrics::new(counters),
             stages: RefCell::default(),
             fetch_sessions: sessions,

@@ -12,6 +12,7 @@ pub(crate) mod activity;
 mod api_error;
 pub mod authorization;
 mod auto_create;
+mod before_quorum;
 pub mod context;
 mod epoch_groups;
 mod grouping;
@@ -417,6 +418,10 @@ pub fn dispatch<E: Env>(
         return Ok(sasl::interrupt(Rc::clone(broker), Rc::clone(peer), header));
     }
     sasl::admit(broker, peer, header.api)?;
+    if let Some(join_request) = &broker.join_request {
+        let context = RequestContext { header, peer: Rc::clone(peer) };
+        return before_quorum::dispatch(broker, join_request, context, reader);
+    }
     if header.api == ApiKey::MillraceConsole {
         let context = RequestContext { header, peer: Rc::clone(peer) };
         return relay::start(Rc::clone(broker), context, reader);

@@ -6,6 +6,8 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::{Bytes, BytesMut};
 use futures_lite::future::BoxedLocal;
@@ -22,7 +24,6 @@ use super::connection::{HostPort, NodeConnection, NodeError, NodeErrorCause};
 use super::lifecycle::JoinError;
 use crate::config::BrokerConfig;
 use crate::config::cluster::{ClusterConfig, NodeSecurity, QuorumConfig};
-use crate::config::controller::QUORUM_ENABLE;
 use crate::limits::METADATA_FETCH_WAIT_MS;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::fetch::{
@@ -71,12 +72,23 @@ struct State<E: Env> {
     is_accepted: Cell<bool>,
     /// How many controllers in a row have refused the broker. `None` once a leader has served it.
     refusals: Cell<Option<usize>>,
+    lacks_leader: Arc<AtomicBool>,
 }
 
 impl<E: Env> MetadataFetcher<E> {
     /// Creates a fetcher, which connects when it is first used.
     #[must_use]
     pub fn new(env: E, config: &BrokerConfig, cluster: &ClusterConfig) -> Self {
+        Self::reporting(env, config, cluster, Arc::default())
+    }
+
+    /// The same. `lacks_leader` tells other threads whether the last request has failed to reach the active controller.
+    pub(crate) fn reporting(
+        env: E,
+        config: &BrokerConfig,
+        cluster: &ClusterConfig,
+        lacks_leader: Arc<AtomicBool>,
+    ) -> Self {
         Self(Rc::new(State {
             env,
             node_id: config.node_id,
@@ -91,6 +103,7 @@ impl<E: Env> MetadataFetcher<E> {
             failures: Cell::new(0),
             is_accepted: Cell::new(false),
             refusals: Cell::new(Some(0)),
+            lacks_leader,
         }))
     }
 }
@@ -100,6 +113,7 @@ impl<E: Env> Quorum for MetadataFetcher<E> {
         let state = Rc::clone(&self.0);
         Box::pin(async move {
             let result = state.describe_cluster().await;
+            state.lacks_leader.store(result.is_err(), Ordering::Relaxed);
             state.delay_after_failure(result).await
         })
     }
@@ -119,6 +133,7 @@ impl<E: Env> Quorum for MetadataFetcher<E> {
             };
             let is_elsewhere =
                 result.as_ref().is_ok_and(|reply| reply.fetched == FetchedMetadata::NotLeader);
+            state.lacks_leader.store(result.is_err() || is_elsewhere, Ordering::Relaxed);
             if result.is_ok() && !is_elsewhere {
                 state.refusals.set(None);
             }
@@ -394,9 +409,8 @@ fn quorum_error(error: &NodeError) -> QuorumError {
         NodeErrorCause::Unsupported { api } => {
             QuorumError::Refused(JoinError::OldControllers(api.to_string()).to_string())
         }
-        // A single node cannot know that other brokers name it as their controller.
         NodeErrorCause::Connect(_) => QuorumError::Unavailable(format!(
-            "{error} (if that node has both roles and names no other controller, set {QUORUM_ENABLE}=true on it)"
+            "{error} (if that is a running single node, its log says why its controller listener is closed)"
         )),
         cause if cause.is_retriable() => QuorumError::Unavailable(error.to_string()),
         _ => QuorumError::Refused(error.to_string()),

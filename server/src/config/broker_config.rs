@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use millrace_engine::group::{ConsumerGroupConfig, StreamsGroupConfig};
 use millrace_engine::metadata::broker_config::BrokerOverrides;
+use millrace_engine::metadata::controller::call::NewTopic;
 use millrace_engine::metadata::snapshot_schedule::SnapshotSettings;
 use millrace_engine::topic_config::value::ConfigValueError;
 use millrace_engine::topic_config::{TopicConfig, TopicConfigError};
@@ -18,6 +19,7 @@ use super::controller::{self, ControllerConfig, Mode};
 use super::directories::{cordoned_log_dirs, log_dirs, wal_dirs};
 use super::listeners::{self, Listener};
 use super::pin_cores::pin_cores;
+use super::quotas::per_ip_overrides;
 use super::sasl::{self, SaslConfig};
 use super::settings::Settings;
 use super::share::{self, ShareSettings};
@@ -101,6 +103,8 @@ pub struct BrokerConfig {
     /// Every setting as `DescribeConfigs` shows it.
     pub settings: Settings,
     pub(crate) console: ConsoleConfig,
+    /// The topics of a container's `KAFKA_CREATE_TOPICS`. Only the configuration at start-up has them.
+    pub(crate) startup_topics: Vec<NewTopic>,
     /// The host that defaults depend on.
     environment: HostEnvironment,
 }
@@ -401,6 +405,7 @@ impl BrokerConfig {
             cluster,
             controller,
             settings,
+            startup_topics: Vec::new(),
             environment: environment.clone(),
         })
     }
@@ -515,22 +520,6 @@ fn topic_defaults(s: &Settings, problems: &mut Vec<Problem>) -> Option<TopicConf
         other => Problem::new("log.cleaner.min.compaction.lag.ms", "", other.to_string()),
     }));
     None
-}
-
-fn per_ip_overrides(s: &Settings, problems: &mut Vec<Problem>) -> BTreeMap<String, u32> {
-    const KEY: &str = "max.connections.per.ip.overrides";
-    let mut overrides = BTreeMap::new();
-    let text = s.text(KEY).unwrap_or_default();
-    for pair in text.split(',').map(str::trim_ascii).filter(|pair| !pair.is_empty()) {
-        let parts = pair.rsplit_once(':');
-        match parts.map(|(address, count)| (address.trim_ascii(), count.trim_ascii().parse())) {
-            Some((address, Ok(count))) if !address.is_empty() => {
-                overrides.insert(address.to_owned(), count);
-            }
-            _ => problems.push(Problem::new(KEY, pair, "it must have the form host:count")),
-        }
-    }
-    overrides
 }
 
 fn millrace(

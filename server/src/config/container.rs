@@ -2,8 +2,10 @@
 //! conventions of other images.
 
 mod bitnami;
+mod commands;
 mod log_dir;
 mod older_images;
+mod topics;
 mod unknown;
 mod variables;
 
@@ -44,6 +46,7 @@ impl Container {
 
     /// Loads the configuration from `path` or else the mounted file, then the variables, then `overrides`. Problems and notices name
     /// the variable that a setting is from. With Bitnami's variables, this also writes the files that its image has for clients.
+    /// It runs the commands in variables such as `HOSTNAME_COMMAND`.
     ///
     /// # Errors
     /// If the file cannot be read, or variables or settings are invalid.
@@ -69,9 +72,11 @@ impl Container {
         };
 
         let mut remaining = all.clone();
+        remaining.retain(|name, _| !topics::VARIABLES.contains(&name.as_str()));
         let bitnami = (of_bitnami.is_some() || bitnami::is_configured(&others))
             .then(|| Bitnami::take(&self.root, of_bitnami.clone(), &mut remaining, &mut variables));
         variables.read(&remaining, &self.root.join(SECRETS), &others);
+        commands::apply(&mut variables, &others);
         variables.check()?;
         match &bitnami {
             Some(bitnami) => bitnami.apply(&mut variables, &others),
@@ -104,6 +109,7 @@ impl Container {
             loaded
                 .notices
                 .extend(bitnami.as_ref().and_then(|it| it.write_client_files(&loaded.config)));
+            topics::apply(&all, &mut loaded);
             Ok(loaded)
         });
         variables.attribute(result)

@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
-use super::Problem;
 use super::cluster::{self, BOOTSTRAP, CONTROLLER_LISTENERS, NodeSecurity, VOTERS};
 use super::listeners::{Endpoint, Listener};
 use super::settings::Settings;
+use super::{BrokerConfig, Problem, tls};
 
 /// Name of the setting that makes a node with both roles part of a quorum, even if it names no other controller.
 pub const QUORUM_ENABLE: &str = "millrace.controller.quorum.enable";
@@ -50,6 +50,29 @@ fn names_other_controllers(s: &Settings) -> bool {
         // The only address of a single node may be a mapped or a stale one.
         ([], [] | [_]) => false,
     }
+}
+
+/// Whether this is a single node that has the settings for other nodes to find it, and none that forbids a quorum.
+pub(crate) fn may_become_quorum(config: &BrokerConfig) -> bool {
+    let s = &config.settings;
+    Mode::of(s) == Mode::Single
+        && !s.is_explicit(QUORUM_ENABLE)
+        && !s.list(CONTROLLER_LISTENERS).is_empty()
+        && [VOTERS, BOOTSTRAP].iter().any(|key| !s.list(key).is_empty())
+}
+
+/// Whether a listener of the controller admits anonymous clients that those of the broker keep out, by a login or by their addresses.
+pub(crate) fn widens_access(config: &BrokerConfig) -> bool {
+    let authenticates = |it: &Listener| {
+        it.protocol.has_sasl() || tls::requires_certificate(&config.settings, &it.name, it.protocol)
+    };
+    let is_reachable_anyway = |at: &Endpoint| {
+        let mut others = config.listeners.iter().map(|it| &it.bind);
+        at.is_loopback() || others.any(|other| other.is_wildcard() || other.host == at.host)
+    };
+    let own = config.controller.iter().flat_map(|controller| &controller.listeners);
+    let has_logins = config.listeners.iter().any(authenticates);
+    own.filter(|it| !authenticates(it)).any(|it| has_logins || !is_reachable_anyway(&it.bind))
 }
 
 /// How a controller works together with the others of its quorum.

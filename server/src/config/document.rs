@@ -106,7 +106,7 @@ supported prevents the start if a listener would use it.
 
 ## Single node or cluster
 
-By default the controller is embedded in the broker, so the listeners in `controller.listener.names` are accepted but not opened.
+By default the controller is embedded in the broker, until [another broker joins](controllers.md#a-broker-joins-a-single-node).
 With `process.roles=broker`, the broker joins the cluster of the controllers in `controller.quorum.bootstrap.servers` or
 `controller.quorum.voters`, which can be those of millrace or of Apache Kafka. With `process.roles=controller`, the node is one of these
 controllers. With both roles it is a broker and a controller of a cluster if these settings name another node, or if

@@ -216,7 +216,7 @@ fn check_roles(
                  listener here, or there"
             );
             problems.push(Problem::new("listeners", text, message));
-        } else if mode == Mode::Single {
+        } else if mode == Mode::Single && settings.is_explicit(QUORUM_ENABLE) {
             let message = format!(
                 "not opening controller listener {text}: the controller is embedded (set {QUORUM_ENABLE}=true if other \
                  nodes are to join this one)"

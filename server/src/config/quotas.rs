@@ -1,7 +1,9 @@
 //! The settings of client quotas.
 
-use super::BrokerConfig;
+use std::collections::BTreeMap;
+
 use super::settings::{Settings, listener_prefix};
+use super::{BrokerConfig, Problem};
 
 const CONNECTION_RATE: &str = "max.connection.creation.rate";
 const CONNECTIONS: &str = "max.connections";
@@ -65,4 +67,21 @@ fn listener_limit(settings: &Settings, listener: &str, name: &str) -> Option<u32
     let overrides = settings.overrides();
     let dynamic = overrides.broker.get(&key).or_else(|| overrides.default.get(&key));
     dynamic.map(String::as_str).or_else(|| settings.configured(&key))?.trim().parse().ok()
+}
+
+/// The limits of connections for single addresses and hosts.
+pub(super) fn per_ip_overrides(s: &Settings, problems: &mut Vec<Problem>) -> BTreeMap<String, u32> {
+    const KEY: &str = "max.connections.per.ip.overrides";
+    let mut overrides = BTreeMap::new();
+    let text = s.text(KEY).unwrap_or_default();
+    for pair in text.split(',').map(str::trim_ascii).filter(|pair| !pair.is_empty()) {
+        let parts = pair.rsplit_once(':');
+        match parts.map(|(address, count)| (address.trim_ascii(), count.trim_ascii().parse())) {
+            Some((address, Ok(count))) if !address.is_empty() => {
+                overrides.insert(address.to_owned(), count);
+            }
+            _ => problems.push(Problem::new(KEY, pair, "it must have the form host:count")),
+        }
+    }
+    overrides
 }

@@ -23,6 +23,20 @@ pub type Addresses = Vec<(String, SocketAddr)>;
 pub(super) fn reserve_addresses(
     listeners: &[Listener],
 ) -> Result<(Addresses, Vec<Socket>), LaunchError> {
+    reserve_with(listeners, reserve_when_free)
+}
+
+/// The same, without waiting for an address that is in use.
+pub(super) fn reserve_free_addresses(
+    listeners: &[Listener],
+) -> Result<(Addresses, Vec<Socket>), LaunchError> {
+    reserve_with(listeners, reserve)
+}
+
+fn reserve_with(
+    listeners: &[Listener],
+    bind: fn(SocketAddr) -> io::Result<Socket>,
+) -> Result<(Addresses, Vec<Socket>), LaunchError> {
     let (mut addresses, mut reservations) = (Addresses::new(), Vec::new());
     for listener in listeners {
         let host = if listener.bind.host.is_empty() { "0.0.0.0" } else { &listener.bind.host };
@@ -36,7 +50,7 @@ pub(super) fn reserve_addresses(
         // Prefer IPv4 for names with addresses of both kinds, as Java does.
         let preferred = found.iter().find(|address| address.is_ipv4()).or(found.first());
         let address = preferred.ok_or_else(|| failed(io::ErrorKind::AddrNotAvailable.into()))?;
-        let reservation = reserve_when_free(*address).map_err(failed)?;
+        let reservation = bind(*address).map_err(failed)?;
         let bound = reservation.local_addr().map_err(failed)?.as_socket().unwrap_or(*address);
         addresses.push((listener.name.clone(), bound));
         reservations.push(reservation);

@@ -1,5 +1,6 @@
 //! Runs the broker and the controller of a process until a signal arrives. The controller starts first and stops last.
 
+use std::cell::Cell;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,7 +14,9 @@ use millrace_store::StoreClient;
 use sd_notify::NotifyState;
 
 use super::controller_thread::ControllerThread;
+use super::promotion::Promotion;
 use super::shutdown_deadline::Step;
+use super::start_progress::StartProgress;
 use super::termination::TerminationSignals;
 use super::{
     Addresses, ControllerTemplate, LaunchError, Resources, ServerTemplate, engine_error,
@@ -42,6 +45,9 @@ struct Node<'a> {
     admin_state: &'a AdminState,
     repeated: &'a RepeatedWarnings,
     controller: Option<&'a ControllerThread>,
+    promotion: Option<&'a Promotion>,
+    /// Whether the broker stops only to start again as a quorum.
+    is_promoted: &'a Cell<bool>,
 }
 
 #[inline]
@@ -57,11 +63,14 @@ pub(super) fn serve(
         io,
         addresses,
         controller_addresses,
-        port_reservations,
+        mut port_reservations,
         admin_port,
         termination,
     } = resources;
     io.log();
+    let promotion = Promotion::prepare(cli, config, &mut port_reservations).map(Arc::new);
+    let is_promoted = Cell::new(false);
+    termination.exit_at_once(false);
     let console_port = admin_port.as_ref().filter(|_| config.console.is_enabled);
     let console_port = console_port.map(|port| (port, descriptors.take_for_console()));
     let (mut server, reports) =
@@ -81,6 +90,7 @@ pub(super) fn serve(
     if let Some(controller) = &controller {
         admin_state.set_controller(Arc::clone(&controller.report));
     }
+    server.promotion.clone_from(&promotion);
     server.admin_queue = admin_state.queue();
     server.console_queues.set_node(&admin_state);
     if let Some((port, connections)) = console_port {
@@ -102,6 +112,8 @@ pub(super) fn serve(
         admin_state: &admin_state,
         repeated,
         controller: thread.as_ref(),
+        promotion: promotion.as_deref(),
+        is_promoted: &is_promoted,
     };
     let result = if config.has_broker() {
         let settings = EngineSettings {
@@ -126,7 +138,17 @@ pub(super) fn serve(
     drop(admin);
     repeated.end_interval();
     counters.iter().for_each(|counters| counters.log());
-    stopped.and(result)
+    stopped.and(result)?;
+    promotion.filter(|_| is_promoted.get()).map_or(Ok(()), |it| restart(&it, &termination))
+}
+
+/// Starts again as a quorum, unless a signal has arrived during the shutdown.
+fn restart(promotion: &Promotion, termination: &TerminationSignals) -> Result<(), LaunchError> {
+    termination.exit_at_once(true);
+    if termination.is_received() {
+        return Ok(());
+    }
+    Err(engine_error(format!("cannot run the program again: {}", promotion.restart())))
 }
 
 impl Node<'_> {
@@ -142,6 +164,8 @@ impl Node<'_> {
         reports: &Receiver<Result<(), LaunchError>>,
         port_reservations: Vec<socket2::Socket>,
     ) -> Result<(), LaunchError> {
+        let report = self.controller.map(|it| Arc::clone(&it.report));
+        let progress = StartProgress::report(report, Arc::clone(&server.lacks_leader));
         if let Some(controller) = self.controller {
             settings.cluster_id = controller.await_cluster_id(self.termination);
             if settings.cluster_id.is_none() {
@@ -166,7 +190,7 @@ impl Node<'_> {
             started => started.map_err(engine_error)?,
         };
         let listening = wait_for_listeners(reports, shards);
-        drop(port_reservations);
+        drop((port_reservations, progress));
         if let Some(huge_pages) = huge_pages {
             huge_pages.enable_under_load();
         }
@@ -184,7 +208,9 @@ impl Node<'_> {
                 self.hand_over_partitions(&shutdown);
             }
         }
-        supervisor::notify(&[NotifyState::Stopping]);
+        if !self.is_promoted.get() {
+            supervisor::notify(&[NotifyState::Stopping]);
+        }
         self.admin_state.stop_console();
         let log_dirs = self.config.log_dirs.clone();
         self.termination.begin(Step::Shards(Box::new(signals.clone()), log_dirs));
@@ -248,6 +274,10 @@ impl Node<'_> {
             }
             if broker.is_some_and(|it| it.shutdown.has_started()) || self.has_controller_failed() {
                 return;
+            }
+            if self.promotion.is_some_and(|it| it.is_due(self.cli)) {
+                tracing::info!("restarting as a quorum of one, so that other brokers can join");
+                return self.is_promoted.set(true);
             }
             let stuck =
                 shards.check(|shard| broker.is_some_and(|it| it.watchdog.is_unresponsive(shard)));

@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::future::ready;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use millrace_console::host::Host;
@@ -16,7 +17,8 @@ use millrace_store::Store;
 
 use super::engine_settings::engine_settings;
 use super::listeners::Addresses;
-use super::{LaunchError, certificates, token_keys};
+use super::promotion::Promotion;
+use super::{LaunchError, certificates, startup_topics, token_keys};
 use crate::admin::queue::AdminQueue;
 use crate::api::{Broker, deliver_markers, on_shard, serve_other_shards};
 use crate::cluster::controlled_shutdown::ShutdownRequest;
@@ -54,6 +56,9 @@ pub struct ServerTemplate {
     pub(super) console_queues: ConsoleQueues,
     pub(super) counters: Arc<[Arc<Counters>]>,
     pub(super) store: Option<StoreSource>,
+    pub(super) promotion: Option<Arc<Promotion>>,
+    /// Whether the broker finds no active controller.
+    pub(super) lacks_leader: Arc<AtomicBool>,
     startup_result: Sender<Result<(), LaunchError>>,
 }
 
@@ -82,6 +87,8 @@ impl ServerTemplate {
             console_host,
             console_queues,
             store: None,
+            promotion: None,
+            lacks_leader: Arc::default(),
             startup_result,
             config,
         };
@@ -115,8 +122,9 @@ impl ServerTemplate {
         shutdown: ShutdownRequest,
     ) -> Option<Box<dyn FnOnce(E) -> ClusterMember<E> + Send>> {
         let (config, cluster) = (Arc::clone(&self.config), self.config.cluster.clone()?);
+        let lacks_leader = Arc::clone(&self.lacks_leader);
         Some(Box::new(move |env| ClusterMember {
-            quorum: Rc::new(MetadataFetcher::new(env, &config, &cluster)),
+            quorum: Rc::new(MetadataFetcher::reporting(env, &config, &cluster, lacks_leader)),
             join: remember_refusal(
                 join_hook(Arc::clone(&config), endpoints.clone(), shutdown),
                 config,
@@ -144,6 +152,12 @@ impl ServerTemplate {
         token_keys::watch(&acceptor.broker);
         let mut result = certificates::open(&acceptor.broker).await;
         learn_controller_versions(&acceptor.broker).await;
+        if result.is_ok() && acceptor.broker.client.shard() == 0 {
+            startup_topics::create(&acceptor.broker).await;
+            if let Some(promotion) = &self.promotion {
+                promotion.listen(&acceptor).await;
+            }
+        }
         if result.is_ok() {
             result = listen(&acceptor, &self.addresses).await;
         }

@@ -1,4 +1,4 @@
-//! The signals that shut the broker down: SIGINT and SIGTERM.
+//! The signals that shut the broker down, SIGINT and SIGTERM, and those that must not end it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -6,9 +6,10 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 use std::{io, thread};
 
-use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
 use signal_hook::flag;
 use signal_hook::iterator::Signals;
+use signal_hook::low_level::signal_name;
 
 use super::shutdown_deadline::{Deadline, Step, Verdict};
 
@@ -19,19 +20,27 @@ const DUPLICATE_WINDOW: Duration = Duration::from_secs(1);
 /// The exit status with which shells report SIGINT.
 const INTERRUPTED_STATUS: i32 = 128 + SIGINT;
 
+/// Scripts send these to make a server reload its files, reopen its log or, with Java, print its threads. By default they kill it.
+const IGNORED: [i32; 4] = [SIGHUP, SIGQUIT, SIGUSR1, SIGUSR2];
+
 /// Receives the first termination signal.
 #[derive(Debug)]
 pub(super) struct TerminationSignals {
     is_received: Arc<AtomicBool>,
+    exits_at_once: Arc<AtomicBool>,
     name: Receiver<&'static str>,
     steps: Sender<Step>,
 }
 
 impl TerminationSignals {
     /// Installs the handlers. The first signal ends [`Self::wait`]. After [`DUPLICATE_WINDOW`], SIGINT ends the process immediately.
-    /// SIGTERM never does, but the process ends if its shutdown stalls.
+    /// SIGTERM never does, but the process ends if its shutdown stalls. At first, [`Self::exit_at_once`] is on.
     pub(super) fn install() -> io::Result<Self> {
-        let mut signals = Signals::new([SIGINT, SIGTERM])?;
+        let mut signals = Signals::new([SIGINT, SIGTERM].iter().chain(&IGNORED))?;
+        let exits_at_once = Arc::new(AtomicBool::new(true));
+        for signal in [SIGINT, SIGTERM] {
+            flag::register_conditional_shutdown(signal, 0, Arc::clone(&exits_at_once))?;
+        }
         let can_force_exit = Arc::new(AtomicBool::new(false));
         flag::register_conditional_shutdown(
             SIGINT,
@@ -41,10 +50,11 @@ impl TerminationSignals {
         let (sender, name) = channel();
         let is_received = Arc::new(AtomicBool::new(false));
         let (steps, begun_steps) = channel();
-        let termination = Self { is_received: Arc::clone(&is_received), name, steps };
+        let termination =
+            Self { is_received: Arc::clone(&is_received), exits_at_once, name, steps };
         // The main thread cannot do this, because it may be waiting for a stuck shard.
         thread::Builder::new().name("signals".into()).spawn(move || {
-            let is_interrupt = signals.forever().next() == Some(SIGINT);
+            let is_interrupt = await_termination(&mut signals) == Some(SIGINT);
             is_received.store(true, Ordering::SeqCst);
             // The receiver is gone if the broker is already stopping after an error.
             sender.send(if is_interrupt { "SIGINT" } else { "SIGTERM" }).ok();
@@ -58,6 +68,12 @@ impl TerminationSignals {
             exit_when_stalled(&begun_steps);
         })?;
         Ok(termination)
+    }
+
+    /// Sets whether a signal ends the process immediately, with status 0. That is right while no log is open. The default action
+    /// would not do, because the first process of a container has none.
+    pub(super) fn exit_at_once(&self, is_on: bool) {
+        self.exits_at_once.store(is_on, Ordering::SeqCst);
     }
 
     /// Notes what the main thread waits for from now on.
@@ -74,6 +90,21 @@ impl TerminationSignals {
     pub(super) fn wait(&self, timeout: Duration) -> Option<&'static str> {
         self.name.recv_timeout(timeout).ok()
     }
+}
+
+fn await_termination(signals: &mut Signals) -> Option<i32> {
+    for signal in signals.forever() {
+        if !IGNORED.contains(&signal) {
+            return Some(signal);
+        }
+        let name = signal_name(signal).unwrap_or_default();
+        log_aside(move || {
+            tracing::info!(
+                "ignoring {name}: new certificates are loaded without a signal, and SIGTERM stops the node"
+            );
+        });
+    }
+    None
 }
 
 fn exit_when_stalled(steps: &Receiver<Step>) {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use millrace_engine::boot::METADATA_DIR;
 
-use crate::config::zookeeper::sign_of_cluster;
+use crate::config::zookeeper::{servers, sign_of_cluster};
 use crate::config::{BrokerConfig, META_PROPERTIES, properties};
 
 #[derive(Debug, thiserror::Error)]
@@ -37,7 +37,15 @@ pub(super) fn check(config: &BrokerConfig) -> Result<(), ZooKeeperError> {
     if let Some(dir) = config.log_dirs.iter().find(|dir| has_zookeeper_format(dir)) {
         return Err(ZooKeeperError::Data(dir.clone()));
     }
-    sign_of_cluster(config).map_or(Ok(()), |sign| Err(ZooKeeperError::Cluster(sign)))
+    if let Some(sign) = sign_of_cluster(config) {
+        return Err(ZooKeeperError::Cluster(sign));
+    }
+    if servers(config).is_some() {
+        tracing::warn!(
+            "starting a new single node: it shares no data with other brokers that have this zookeeper.connect"
+        );
+    }
+    Ok(())
 }
 
 /// The engine reports a file that cannot be read or parsed.
@@ -80,15 +88,24 @@ mod tests {
         for (settings, sign) in [
             ("broker.id=1 offsets.topic.replication.factor=3", "replication.factor is 3"),
             ("broker.id=1 zookeeper.connect=a:2181,b:2181", "several servers"),
-            ("listeners=PLAINTEXT://:9092", "broker.id is not set"),
-            ("listeners=PLAINTEXT://:9092 broker.id=-1", "broker.id is not set"),
+            ("listeners=PLAINTEXT://:9093", "broker.id is not set"),
+            ("listeners=PLAINTEXT://kafka-2.example:9092", "has the number 2"),
+            ("broker.id=0 advertised.listeners=PLAINTEXT://kafka0:9092", "broker.id is 0"),
+            ("listeners=PLAINTEXT://:9093 broker.id=-1", "broker.id is not set"),
         ] {
             let found = refusal(new, &format!("zookeeper.connect=a:2181 {settings}")).unwrap();
             assert!(found.contains(sign) && found.contains("remove zookeeper.connect"), "{found}");
         }
-        for settings in
-            ["", "broker.id=2 process.roles=broker,controller", "broker.id=2 zookeeper.connect="]
-        {
+        for settings in [
+            "",
+            "broker.id=2 process.roles=broker,controller",
+            "broker.id=2 zookeeper.connect=",
+            "listeners=PLAINTEXT://:9092",
+            "listeners=PLAINTEXT://3fa9c0de1b42:9092",
+            "advertised.listeners=PLAINTEXT://192.0.2.7:29092",
+            "broker.id=0 advertised.listeners=PLAINTEXT://kafka:9092",
+            "broker.id=1 zookeeper.connect=a:2181,b:2181 offsets.topic.replication.factor=1",
+        ] {
             assert_eq!(refusal(new, &format!("zookeeper.connect=a:2181 {settings}")), None);
         }
     }

@@ -42,7 +42,7 @@ impl Broker {
         Self::spawn_after("", name, overrides)
     }
 
-    fn spawn_after(prelude: &str, name: &str, overrides: &[&str]) -> Self {
+    pub fn spawn_after(prelude: &str, name: &str, overrides: &[&str]) -> Self {
         let dir = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(name);
         drop(std::fs::remove_dir_all(&dir));
         std::fs::create_dir_all(&dir).unwrap();
@@ -51,8 +51,12 @@ impl Broker {
 
     /// Starts another process with the same directory, after the last one has ended.
     pub fn respawn(&mut self, overrides: &[&str]) {
+        self.respawn_after("", overrides);
+    }
+
+    pub fn respawn_after(&mut self, prelude: &str, overrides: &[&str]) {
         self.process.wait().unwrap();
-        self.process = Self::run("", &self.dir, overrides);
+        self.process = Self::run(prelude, &self.dir, overrides);
     }
 
     /// Sends SIGTERM.
@@ -147,7 +151,7 @@ pub fn pause(ms: u64) {
 /// A port for a controller, which needs a fixed one. It is below those that the kernel chooses, so that no connection takes it.
 pub fn unused_port() -> u16 {
     static TAKEN: AtomicU16 = AtomicU16::new(0);
-    let first = 21_000 + u16::try_from(std::process::id() % 20).unwrap() * 20;
+    let first = 21_000 + u16::try_from(std::process::id() % 10).unwrap() * 40;
     let mut ports = std::iter::repeat_with(|| first + TAKEN.fetch_add(1, Ordering::Relaxed));
     ports.find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()).unwrap()
 }

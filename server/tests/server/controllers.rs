@@ -39,6 +39,18 @@ pub fn unfenced(node: &Broker) -> Vec<i32> {
     response.brokers.iter().map(|broker| broker.broker_id).collect()
 }
 
+/// All topics as `name:partitions:replicas`, sorted.
+pub fn topics(node: &Broker) -> Vec<String> {
+    let metadata = node.connect().call(&MetadataRequest { topics: None, ..Default::default() }, 12);
+    let topics = metadata.topics.iter().map(|topic| {
+        let (name, partitions) = (topic.name.as_deref().unwrap(), &topic.partitions);
+        format!("{name}:{}:{}", partitions.len(), partitions[0].replica_nodes.len())
+    });
+    let mut topics: Vec<_> = topics.collect();
+    topics.sort();
+    topics
+}
+
 #[test]
 fn three_empty_nodes_form_a_cluster_that_fences_a_killed_one() {
     let ports = [unused_port(), unused_port(), unused_port()];
@@ -100,10 +112,12 @@ fn single_node_grows_into_a_quorum_and_cannot_go_back() {
     node.terminate();
     node.respawn(&[texts(&single), vec!["millrace.controller.quorum.enable=true"]].concat());
     node.wait_for_start();
-    let metadata = node.connect().call(&MetadataRequest { topics: None, ..Default::default() }, 12);
-    assert!(metadata.topics.iter().any(|topic| topic.name.as_deref() == Some("t")));
+    assert_eq!(topics(&node), ["t:3:1"]);
     node.terminate();
-    for roles in [&[][..], &["process.roles=broker", "listeners=PLAINTEXT://127.0.0.1:0"]] {
+    for roles in [
+        &["millrace.controller.quorum.enable=false"][..],
+        &["process.roles=broker", "listeners=PLAINTEXT://127.0.0.1:0"],
+    ] {
         node.respawn(&[&texts(&single), roles].concat());
         assert!(!node.process.wait().unwrap().success());
         assert!(node.log().contains("is the metadata log of a controller"), "{}", node.log());

@@ -13,5 +13,8 @@ mod controllers;
 mod fetch_counts;
 mod groups;
 mod memory;
+mod promotion;
 mod session;
 mod sockets;
+mod startup_topics;
+mod supervision;

@@ -169,6 +169,10 @@ pub const BANS: &[BannedTokens] = &[
             ADMIN,
             TOKEN_CLIENT,
             ("server/src/launch/termination.rs", "waits for signals"),
+            (
+                "server/src/launch/start_progress.rs",
+                "reports while the main thread starts the shards",
+            ),
         ],
         instead: THREADS,
     },

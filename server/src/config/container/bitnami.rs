@@ -27,6 +27,7 @@ const MOUNTED_DIR_VARIABLE: &str = "KAFKA_MOUNTED_CONF_DIR";
 const INIT_SCRIPTS: &str = "docker-entrypoint-initdb.d";
 const INIT_SCRIPTS_DONE: &str = "bitnami/kafka/.user_scripts_initialized";
 
+const EXTRA_FLAGS: &str = "KAFKA_EXTRA_FLAGS";
 const INITIAL_CONTROLLERS: &str = "KAFKA_INITIAL_CONTROLLERS";
 const ALLOW_PLAINTEXT_LISTENER: &str = "ALLOW_PLAINTEXT_LISTENER";
 const CLUSTER_IDS: [&str; 2] = ["KAFKA_CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID"];
@@ -183,7 +184,8 @@ impl Bitnami {
         let of_options = of_options
             .filter(|path| may_exist(path) && bitnami.get(sasl::CLIENT_PASSWORDS).is_none());
         bitnami.jaas_file = bitnami.config_file("kafka_jaas.conf").or(of_options);
-        bitnami.check_start_commands(environment, variables);
+        environment.remove(EXTRA_FLAGS);
+        bitnami.check_init_scripts(variables);
         bitnami
     }
 
@@ -214,14 +216,7 @@ impl Bitnami {
         CLUSTER_IDS.into_iter().find_map(|name| Some((name, self.get(name)?)))
     }
 
-    fn check_start_commands(&self, environment: &Environment, variables: &mut Variables) {
-        const EXTRA_FLAGS: &str = "KAFKA_EXTRA_FLAGS";
-        if environment.get(EXTRA_FLAGS).is_some_and(|flags| !flags.is_empty()) {
-            variables.refuse(
-                EXTRA_FLAGS,
-                "millrace does not read it: use a variable KAFKA_CFG_* for each setting",
-            );
-        }
+    fn check_init_scripts(&self, variables: &mut Variables) {
         let dir = self.root.join(INIT_SCRIPTS);
         let mut files = fs::read_dir(&dir).into_iter().flatten().flatten();
         if files.any(|file| file.path().extension().is_some_and(|it| it == "sh"))
@@ -238,6 +233,7 @@ impl Bitnami {
         if let Some(file) = &self.file {
             ignore_variables(file, variables, others);
         }
+        apply_extra_flags(others.environment, variables);
         // Bitnami's image listens on port 9092 whatever port it advertises.
         let is_default = |it: &Variable| {
             it.value.starts_with("PLAINTEXT://") && !it.value.trim_end_matches(',').contains(',')
@@ -323,6 +319,21 @@ impl Bitnami {
                 .by_setting
                 .insert(key.to_owned(), Variable { name, value: original.display().to_string() });
         }
+    }
+}
+
+/// Applies the arguments for Kafka's start script, which take precedence over the file and the other variables.
+fn apply_extra_flags(environment: &Environment, variables: &mut Variables) {
+    let mut words = environment.get(EXTRA_FLAGS).map_or("", String::as_str).split_whitespace();
+    while let Some(word) = words.next() {
+        let setting =
+            if word == "--override" { words.next() } else { word.strip_prefix("--override=") };
+        let Some((key, value)) = setting.and_then(|text| text.split_once('=')) else {
+            let message = "it may contain only --override KEY=VALUE: correct it, or use variables KAFKA_CFG_*";
+            return variables.refuse(EXTRA_FLAGS, message);
+        };
+        let variable = Variable { name: EXTRA_FLAGS.to_owned(), value: value.to_owned() };
+        variables.by_setting.insert(key.to_owned(), variable);
     }
 }
 

@@ -1,7 +1,5 @@
-//! What the images of Kafka with ZooKeeper were configured with: a host and a port instead of listeners, its authorizers, and commands
-//! in variables.
+//! What the images of Kafka with ZooKeeper were configured with: a host and a port instead of listeners, and its authorizers.
 
-use super::unknown::variable_name;
 use super::variables::{ADVERTISED, LISTENERS, OtherSources, Variable, Variables};
 use crate::config::Notice;
 use crate::config::authorizer::{CLASS_NAME, STANDARD_AUTHORIZER};
@@ -15,38 +13,9 @@ const ADDRESS_SETTINGS: [&str; 4] =
 const ZOOKEEPER_AUTHORIZERS: [&str; 2] =
     ["kafka.security.authorizer.AclAuthorizer", "kafka.security.auth.SimpleAclAuthorizer"];
 
-/// Variables with a shell command, and the setting that its output is for.
-const COMMANDS: [(&str, &str); 8] = [
-    ("BROKER_ID_COMMAND", "node.id"),
-    ("KAFKA_BROKER_ID_COMMAND", "node.id"),
-    ("KAFKA_NODE_ID_COMMAND", "node.id"),
-    ("HOSTNAME_COMMAND", ADVERTISED),
-    ("PORT_COMMAND", ADVERTISED),
-    ("RACK_COMMAND", "broker.rack"),
-    ("KAFKA_CONTROLLER_QUORUM_VOTERS_COMMAND", "controller.quorum.voters"),
-    ("KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS_COMMAND", "controller.quorum.bootstrap.servers"),
-];
-
-/// Whether the variable has a command.
-pub(super) fn is_command(name: &str) -> bool {
-    COMMANDS.iter().any(|(known, _)| *known == name)
-}
-
-/// Converts the host and the port to listeners, and refuses commands whose settings are missing. Returns the settings that have been
-/// converted.
+/// Converts the host and the port to listeners. Returns the settings that have been converted.
 pub(super) fn apply(variables: &mut Variables, others: &OtherSources<'_>) -> Vec<&'static str> {
     let configured = variables.preview(others);
-    for (name, key) in COMMANDS {
-        let is_missing = configured.configured(key).is_none_or(|value| value.contains(name));
-        if is_missing && others.environment.get(name).is_some_and(|command| !command.is_empty()) {
-            let message = format!(
-                "millrace does not run commands from variables: set {0} instead, or start with sh -c '{0}=$(...) exec \
-                 /etc/kafka/docker/run'",
-                variable_name(key)
-            );
-            variables.refuse(name, &message);
-        }
-    }
     // Kafka with KRaft ignores these settings.
     if configured.is_explicit("process.roles") {
         return Vec::new();

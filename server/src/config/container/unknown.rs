@@ -2,7 +2,7 @@
 
 use millrace_formats::config_providers::PROVIDERS;
 
-use crate::config::settings::listener_setting;
+use crate::config::settings::{Settings, listener_setting};
 use crate::config::suggest::nearest;
 use crate::config::{authorizer, definitions, dynamic, tiering};
 use crate::deprecated::{self, Place};
@@ -14,10 +14,10 @@ const ACCESS_WORDS: &str = "acl allow auth cert credential deny encrypt jaas ker
 
 /// Words that begin like this concern where records are, how long they stay, or how many copies they have.
 const DATA_WORDS: &str = "cleanup compact controller data delete dir durab flush insync isr properties quorum replica retention \
-    role storage topics unclean volume";
+    role storage unclean volume";
 
 /// The first words of variables for programs beside the broker.
-const OTHER_PROGRAMS: [&str; 6] = ["connect", "jmx", "log4j", "rest", "ui", "zookeeper"];
+const OTHER_PROGRAMS: &str = "client.sasl connect consumer exporter jmx kafka.rest log4j manager producer rest schema.registry ui zookeeper";
 
 /// Whether Kubernetes sets a variable like this for each service of the namespace.
 pub(super) fn is_service_link(name: &str, value: &str) -> bool {
@@ -30,19 +30,19 @@ pub(super) fn is_service_link(name: &str, value: &str) -> bool {
 }
 
 /// Why the broker must not ignore the variable that stands for `key`.
-pub(super) fn refusal(key: &str) -> Option<String> {
-    let first_word = key.split('.').next().unwrap_or(key);
-    if is_understood(key) || OTHER_PROGRAMS.contains(&first_word) {
+pub(super) fn refusal(key: &str, value: &str, configured: &Settings) -> Option<String> {
+    let mut rests = OTHER_PROGRAMS.split(' ').filter_map(|start| key.strip_prefix(start));
+    let is_of_other_program = rests.any(|rest| rest.is_empty() || rest.starts_with('.'));
+    if is_understood(key) || is_of_other_program || asks_for_no_protection(key, value) {
         return None;
-    }
-    if key == "create.topics" {
-        let message = "millrace does not create topics from a variable: remove it, and run kafka-topics.sh --create \
-                       in a service that depends on this one";
-        return Some(message.to_owned());
     }
     let names = definitions::all().map(|definition| definition.name);
     let meant = nearest(key, names.chain(authorizer::SETTINGS));
     if !concerns_access_or_data(key) && !meant.is_some_and(concerns_access_or_data) {
+        return None;
+    }
+    let current = meant.and_then(|name| configured.display_value(definitions::find(name)?));
+    if current.is_some_and(|current| current == value) {
         return None;
     }
     let remedy = match meant {
@@ -55,6 +55,16 @@ pub(super) fn refusal(key: &str) -> Option<String> {
     Some(format!(
         "this variable names no setting, and ignoring it could expose or lose data: {remedy}, or remove it"
     ))
+}
+
+/// Whether the value is the weakest that the variable can have, whatever it was meant for.
+fn asks_for_no_protection(key: &str, value: &str) -> bool {
+    let is_count =
+        ["replication.factor", "replicas", "min.isr"].iter().any(|end| key.ends_with(end));
+    let is_permission = ["allow.plaintext", "allow.anonymous"].iter().any(|it| key.starts_with(it));
+    (is_count && value == "1")
+        || (is_permission && ["yes", "true"].contains(&value))
+        || value.split(',').all(|item| item.rsplit(':').next() == Some("PLAINTEXT"))
 }
 
 /// The variable for a setting whose name has only letters and dots.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use super::{older_images, unknown};
+use super::{commands, unknown};
 use crate::config::cluster::CLUSTER_ID;
 use crate::config::listeners::ALLOW_PLAINTEXT;
 use crate::config::properties::Property;
@@ -101,9 +101,11 @@ impl Variables {
             }
         }
         self.resolve_secrets(secrets);
+        let configured = self.preview(others);
         for (key, Variable { name, value }) in &self.by_setting {
             if !value.is_empty() && key != CLIENT_PROTOCOL && !others.refers_to(name) {
-                self.problems.extend(unknown::refusal(key).map(|it| Problem::new(name, "", it)));
+                let refusal = unknown::refusal(key, value.trim_ascii(), &configured);
+                self.problems.extend(refusal.map(|it| Problem::new(name, "", it)));
             }
         }
     }
@@ -178,7 +180,7 @@ impl Variables {
             None if value.is_empty() => return,
             None => CLUSTER_ID.to_owned(),
             Some("VERSION") => return,
-            Some(_) if older_images::is_command(name) => return,
+            Some(_) if commands::is_command(name) => return,
             Some(_) if unknown::is_service_link(name, value) => return,
             Some(rest) if JVM_VARIABLES.contains(&rest) && jaas::file_name(value).is_some() => {
                 return;

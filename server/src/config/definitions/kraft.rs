@@ -4,7 +4,7 @@ use super::*;
 
 definitions! {
     "controller.listener.names" List "" [Any] High supported
-        "Names of the controllers' listeners. Other nodes connect to the first one. A single node does not open them.";
+        "Names of the controllers' listeners. Other nodes connect to the first one. A single node only waits there for the first broker that joins it.";
     "controller.quorum.voters" List "" [NonEmptyItems] High supported
         "The controllers, as a list of `id@host:port`. A node with both roles that names only itself is a single node.";
     "controller.quorum.bootstrap.servers" List "" [NonEmptyItems] High supported

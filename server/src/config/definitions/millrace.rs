@@ -48,7 +48,7 @@ definitions! {
     "millrace.cluster.id" String null [Any] Low supported
         "The id of the cluster. New log directories get it, and the broker does not start with those of another cluster. By default, a new single node or quorum chooses a random id, and other nodes use that of the controllers.";
     "millrace.controller.quorum.enable" Boolean "false" [Any] Medium supported
-        "Whether a node with both roles opens its controller listener even if it names no other controller, so that other nodes can join it. It is then a cluster of one, and cannot become a single node again.";
+        "Whether a node with both roles runs as a quorum even if it names no other controller. It is then a cluster of one, and cannot become a single node again. Without the setting, that happens when the first broker joins. An explicit `false` keeps the controller listener closed.";
     "millrace.handshake.timeout.ms" Long "30000" [AtLeast(1)] Low supported
         "How long a client may take for its TLS handshake, and for each authentication with SASL, before the broker closes the connection.";
     "millrace.initial.scram.credentials" Password null [Any] Medium supported

@@ -66,6 +66,9 @@ fn variables_name_settings_and_the_defaults_are_bitnamis() {
     assert_refused(&root, &with(&variables, &["KAFKA_NUM_PARTITIONS=4"]), "remove one of them");
     assert_refused(&root, &["KAFKA_CFG_NUM_PARTITIONS=x"], "KAFKA_CFG_NUM_PARTITIONS=x: it must");
     assert_refused(&root, &with(&variables, &["KAFKA_EXTRA_FLAGS=--override"]), "KAFKA_CFG_*");
+    let flags = "KAFKA_EXTRA_FLAGS=--override num.partitions=5 --override=broker.rack=b";
+    let found = config(&root, &with(&variables, &[flags]));
+    assert_eq!((found.topics.partitions, found.rack.as_deref()), (5, Some("b")));
     write(&root.join("docker-entrypoint-initdb.d/acls.sh"), "");
     assert_refused(&root, &variables, "does not run the scripts");
 }

@@ -227,9 +227,12 @@ fn unknown_variables_that_could_concern_access_or_data_stop_the_start() {
     for (name, value, remedy) in [
         ("KAFKA_CFG_LOG_RETENSION_MS", "-1", "correct it to KAFKA_LOG_RETENTION_MS"),
         ("KAFKA_ADMIN_PASSWORD", "hunter2", "remove it"),
-        ("KAFKA_CREATE_TOPICS", "orders:1:1", "run kafka-topics.sh --create"),
-        ("KAFKA_NODE_ID_COMMAND", "hostname", "set KAFKA_NODE_ID instead"),
-        ("HOSTNAME_COMMAND", "hostname", "set KAFKA_ADVERTISED_LISTENERS instead"),
+        ("KAFKA_NODE_ID_COMMAND", "echo 1; false", "set KAFKA_NODE_ID instead"),
+        ("RACK_COMMAND", "yes", "printed too much"),
+        ("RACK_COMMAND", "true", "exactly one line"),
+        ("KAFKA_REPLICATION_FACTOR", "3", "remove it"),
+        ("KAFKA_DELETE_TOPIC_ENABLED", "false", "correct it"),
+        ("KAFKA_LISTENER_SECURITY_PROTOCOL", "A:PLAINTEXT,B:SASL_PLAINTEXT", "remove it"),
         ("KAFKA_LOG_RETENSION_MS", "-1", "correct it to KAFKA_LOG_RETENTION_MS"),
         ("KAFKA_DATA_DIR", "/data", "remove it"),
         ("KAFKA_LISTENER_NAME_SASL_SSL_SSL_CLIENT_AUTH", "required", "write __ for _"),
@@ -259,6 +262,12 @@ fn harmless_unknown_variables_do_not_stop_the_start() {
         "KAFKA_NUM_PARTITIONS=3",
         "KAFKA_CLIENT_USERS=",
         "KAFKA_CLUSTER_ID=a",
+        "KAFKA_REPLICATION_FACTOR=1",
+        "KAFKA_DELETE_TOPIC_ENABLED=true",
+        "KAFKA_LISTENER_SECURITY_PROTOCOL=A:PLAINTEXT,B:PLAINTEXT",
+        "KAFKA_ALLOW_PLAINTEXT_LISTENER=yes",
+        "KAFKA_TOPICS=a,b",
+        "KAFKA_KAFKA_REST_CLIENT_SECURITY_PROTOCOL=SSL",
         "KAFKA_SECURITY_PROTOCOL=PLAINTEXT",
         "KAFKA_ZOOKEEPER_PROTOCOL=SASL",
         "KAFKA_CONFLUENT_LICENSE_TOPIC_REPLICATION_FACTOR=1",
@@ -268,6 +277,25 @@ fn harmless_unknown_variables_do_not_stop_the_start() {
         "KAFKA_SSL_KEY_PASSWORD=${env:KAFKA_STORE_PASSWORD}",
     ];
     assert_eq!(config(&root, &others).topics.partitions, 3);
+}
+
+#[test]
+fn commands_in_variables_give_missing_values() {
+    let root = new_root("commands");
+    let found =
+        config(&root, &["POD=kafka-4", "BROKER_ID_COMMAND=echo ${POD##*-}", "RACK_COMMAND=echo r"]);
+    assert_eq!((found.node_id, found.rack.as_deref()), (4, Some("r")));
+    assert_eq!(config(&root, &["KAFKA_NODE_ID=2", "BROKER_ID_COMMAND=false"]).node_id, 2);
+    let advertised = "KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://_{HOSTNAME_COMMAND}:_{PORT_COMMAND}";
+    for (variables, expected) in [
+        (&["HOSTNAME_COMMAND=echo a"][..], ":9092 a:9092"),
+        (&["HOSTNAME_COMMAND=false"], ":9092 localhost:9092"),
+        (&["HOSTNAME_COMMAND=echo a", "PORT_COMMAND=echo 7", advertised], "0.0.0.0:7 a:7"),
+    ] {
+        assert_eq!(addresses(&config(&root, variables)), [expected]);
+    }
+    let errors = load(&root, &["HOSTNAME_COMMAND=false", advertised], &[]).unwrap_err();
+    assert!(errors.to_string().contains("HOSTNAME_COMMAND: the command has failed"), "{errors}");
 }
 
 #[test]

@@ -31,7 +31,9 @@ fn node_with_both_roles_is_single_unless_it_names_another_controller() {
         );
         assert!(config.has_broker() && config.listeners.len() == 1, "{text}");
     }
-    let remarks = notices(SAMPLE, Level::Info).concat();
+    let remarks =
+        notices(&format!("{SAMPLE}\nmillrace.controller.quorum.enable=false"), Level::Info)
+            .concat();
     assert!(remarks.contains("millrace.controller.quorum.enable=true"), "{remarks}");
 }
 

@@ -1,0 +1,60 @@
+//! Creates the topics of `KAFKA_CREATE_TOPICS` that are missing.
+
+use std::rc::Rc;
+
+use futures_lite::future;
+use millrace_engine::io::Env;
+use millrace_engine::metadata::controller::call::NewTopic;
+
+use crate::api::{Broker, create_for_broker};
+
+/// How long the topics may delay the start of a single node, whose disk may be full. Milliseconds.
+const START_DELAY_MS_MAX: u64 = 10_000;
+/// The time between two attempts, which doubles after each failure. Milliseconds.
+const RETRY_MS_MIN: u64 = 250;
+const RETRY_MS_MAX: u64 = 60_000;
+
+/// A single node creates the topics before this returns. A broker of a cluster may need other brokers, and does it in the background.
+pub(super) async fn create<E: Env>(broker: &Rc<Broker<E>>) {
+    let (env, topics) = (broker.client.env(), &broker.config.startup_topics);
+    if topics.is_empty() {
+        return;
+    }
+    if broker.controllers.is_none() {
+        let attempt = async {
+            for topic in topics.iter().filter(|topic| is_missing(broker, topic)) {
+                // A failure has been logged, and the background tries again.
+                drop(create_for_broker(broker, topic.clone()).await);
+            }
+        };
+        future::or(attempt, env.sleep_until(env.now().plus_ms(START_DELAY_MS_MAX))).await;
+    }
+    for topic in topics {
+        env.spawn(create_eventually(Rc::clone(broker), topic.clone()));
+    }
+}
+
+fn is_missing<E: Env>(broker: &Broker<E>, topic: &NewTopic) -> bool {
+    broker.image().topics.by_name(&topic.name).is_none()
+}
+
+async fn create_eventually<E: Env>(broker: Rc<Broker<E>>, topic: NewTopic) {
+    let env = broker.client.env();
+    let needed = usize::from(topic.replication_factor.unsigned_abs());
+    let (mut delay_ms, mut is_announced) = (RETRY_MS_MIN, false);
+    while is_missing(&broker, &topic) && !broker.client.is_stopping() {
+        let brokers = broker.image().cluster.active_brokers().count();
+        if brokers >= needed {
+            if create_for_broker(&broker, topic.clone()).await.is_ok() {
+                return;
+            }
+            delay_ms = RETRY_MS_MAX.min(2 * delay_ms);
+        } else if !std::mem::replace(&mut is_announced, true) {
+            tracing::info!(
+                topic = topic.name,
+                "the topic will be created when {needed} brokers run"
+            );
+        }
+        env.sleep_until(env.now().plus_ms(delay_ms)).await;
+    }
+}

@@ -1,0 +1,100 @@
+//! A single node becomes a quorum when a broker joins it, and for no other reason.
+
+use std::net::{TcpListener, TcpStream};
+
+use millrace::protocol::ErrorCode;
+use millrace::protocol::messages::fetch::{FetchRequestPartition, FetchRequestTopic};
+use millrace::protocol::messages::{DescribeClusterRequest, FetchRequest};
+
+use crate::broker::{Broker, Client, unused_port, wait_until};
+use crate::controllers::{create_topic, settings, texts, topics, unfenced};
+
+const JOINER: [&str; 3] =
+    ["node.id=1", "process.roles=broker", "listeners=PLAINTEXT://127.0.0.1:0"];
+const PLAIN: &str = "plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required \
+                     username=\"a\" password=\"b\" user_a=\"b\";";
+
+#[test]
+fn broker_joins_a_single_node_that_has_data() {
+    let (own, login) = (settings(0, &[unused_port()]), format!("listener.name.c.{PLAIN}"));
+    let secured = [
+        "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,C:SASL_PLAINTEXT",
+        "sasl.enabled.mechanisms=PLAIN",
+        "sasl.mechanism.controller.protocol=PLAIN",
+        concat!("metadata.log.dir=", env!("CARGO_TARGET_TMPDIR"), "/promoted/unused"),
+        &login,
+    ];
+    let single = [&texts(&own), &secured[..]].concat();
+    let mut node = Broker::start("promoted", &single);
+    assert_eq!(node.connect().call(&create_topic("old", 1), 7).topics[0].error_code, 0);
+    let joiner = Broker::start("promoting", &[&single, &JOINER[..]].concat());
+    wait_until(|| {
+        node.log().matches("log directories: ").count() == 2 && unfenced(&joiner) == [0, 1]
+    });
+    assert_eq!(joiner.connect().call(&create_topic("new", 2), 7).topics[0].error_code, 0);
+    assert!(node.process.try_wait().unwrap().is_none() && !node.log().contains("unclean"));
+    node.terminate();
+    node.respawn(&single);
+    node.wait_for_start();
+    assert_eq!(topics(&node), ["new:3:2", "old:3:1"]);
+}
+
+#[test]
+fn strangers_leave_a_single_node_as_it_is() {
+    let port = unused_port();
+    let own = settings(0, &[port]);
+    let authorizer =
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let mut node = Broker::start("not-promoted", &texts(&own));
+    let id = node.connect().call(&DescribeClusterRequest::default(), 2).cluster_id;
+    let fetch = |cluster: &str, replica_id, fetch_offset| {
+        let partitions = vec![FetchRequestPartition { fetch_offset, ..Default::default() }];
+        let topics = vec![FetchRequestTopic { partitions, ..Default::default() }];
+        let request = FetchRequest {
+            cluster_id: Some(cluster.into()),
+            replica_id,
+            topics,
+            ..Default::default()
+        };
+        ErrorCode::from_code(Client::connect(port).call(&request, 13).error_code).unwrap()
+    };
+    assert_eq!(fetch("other", 1, 0), ErrorCode::InconsistentClusterId);
+    assert_eq!(fetch(&id, 0, 0), ErrorCode::DuplicateBrokerRegistration);
+    assert_eq!(fetch(&id, 1, 7), ErrorCode::BrokerIdNotRegistered);
+    assert_eq!(fetch(&id, -1, 0), ErrorCode::BrokerIdNotRegistered);
+    let mut client = Client::connect(port);
+    client.send(&create_topic("t", 1), 7);
+    assert!(client.is_closed() && !node.log().contains("wants to join"));
+    node.terminate();
+    node.respawn(&[texts(&own), vec![authorizer]].concat());
+    node.wait_for_start();
+    assert_eq!(fetch(&id, 1, 0), ErrorCode::ClusterAuthorizationFailed);
+    assert!(!node.log().contains("wants to join"));
+}
+
+#[test]
+fn single_node_runs_without_a_controller_listener_that_it_must_not_or_cannot_open() {
+    let port = unused_port();
+    let (own, login) = (settings(0, &[port]), format!("listener.name.plaintext.{PLAIN}"));
+    let protocols = "listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,C:PLAINTEXT";
+    let mechanism = "sasl.mechanism.inter.broker.protocol=PLAIN";
+    let exposed = format!("listeners=PLAINTEXT://127.0.0.1:0,C://:{port}");
+    for (extra, reason) in [
+        (
+            vec![protocols, "sasl.enabled.mechanisms=PLAIN", mechanism, &login],
+            "would admit clients",
+        ),
+        (vec![&exposed], "would admit clients"),
+        (
+            vec!["listeners=A://127.0.0.1:0", "listener.security.protocol.map=A:PLAINTEXT"],
+            "stays closed",
+        ),
+        (vec!["millrace.controller.quorum.enable=false"], "not opening controller listener"),
+    ] {
+        let node = Broker::start("closed-controller", &[texts(&own), extra].concat());
+        node.wait_for_log(reason);
+        assert!(TcpStream::connect(("127.0.0.1", port)).is_err(), "{reason}");
+    }
+    let _taken = TcpListener::bind(("127.0.0.1", port)).unwrap();
+    Broker::start("closed-controller", &texts(&own)).wait_for_log("stays closed: cannot bind");
+}

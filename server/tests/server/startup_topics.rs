@@ -1,0 +1,53 @@
+//! The topics of a container's `KAFKA_CREATE_TOPICS`.
+
+use crate::broker::{Broker, unused_port, wait_until};
+use crate::controllers::{settings, texts, topics};
+
+fn container(variables: &str) -> String {
+    format!("export {variables}; set -- --container \"$@\"")
+}
+
+#[test]
+fn single_node_has_its_topics_when_it_listens_and_keeps_them_at_a_restart() {
+    let list = "KAFKA_CREATE_TOPICS='a:2:1, b:1:3:compact,,c,no/name:1:1,d:0:1,e:1:1:wrong,__consumer_offsets:1:1'";
+    let mut node = Broker::start_after(&container(list), "startup-topics", &["millrace.shards=2"]);
+    assert_eq!(topics(&node), ["a:2:1", "b:1:1", "c:1:1"]);
+    for text in
+        ["cleanup.policy=compact", "b gets one replica", "no/name", "d:0:1", "cannot create"]
+    {
+        node.wait_for_log(text);
+    }
+    node.terminate();
+    let list = "KAFKA_CREATE_TOPICS_SEPARATOR=\"\\$'\\n'\" \
+                KAFKA_CREATE_TOPICS='a:5:1\nnew:3:1:compact,delete --config=retention.ms=7\n'";
+    node.respawn_after(&container(list), &[]);
+    node.wait_for_start();
+    assert_eq!(topics(&node), ["a:2:1", "b:1:1", "c:1:1", "new:3:1"]);
+    node.wait_for_log("cleanup.policy=compact,delete,retention.ms=7");
+}
+
+#[test]
+fn topics_need_no_login_and_no_acl() {
+    let secured = [
+        "listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT",
+        "sasl.enabled.mechanisms=SCRAM-SHA-256",
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    ];
+    let node =
+        Broker::start_after(&container("KAFKA_CREATE_TOPICS=a:2:1"), "secured-topics", &secured);
+    node.wait_for_log("topic created");
+}
+
+#[test]
+fn cluster_creates_a_topic_when_it_has_enough_brokers() {
+    let own = settings(0, &[unused_port()]);
+    let voters = own[2].replace("bootstrap.servers=", "voters=0@");
+    let first = [texts(&own), vec![&voters, "millrace.controller.quorum.enable=true"]].concat();
+    let variables = container("KAFKA_CREATE_TOPICS=two:4:2,one:2:1");
+    let node = Broker::start_after(&variables, "cluster-topics-0", &first);
+    wait_until(|| topics(&node) == ["one:2:1"]);
+    let second = vec!["node.id=1", "process.roles=broker", "listeners=PLAINTEXT://127.0.0.1:0"];
+    let other =
+        Broker::start_after(&variables, "cluster-topics-1", &[texts(&own), second].concat());
+    wait_until(|| topics(&other) == ["one:2:1", "two:4:2"]);
+}

@@ -9,7 +9,7 @@ use crate::survey::{Responses, Survey};
 
 /// A line `name=detail` for each problem.
 const CONDITIONS: &str = "millrace.conditions";
-/// Every release of millrace describes this setting.
+/// Every release of millrace describes this setting. Kafka does if its file has it, but calls unknown settings sensitive.
 const SHARDS: &str = "millrace.shards";
 const REPAIR: &str = "check the disks, and repair the partitions that the logs of the brokers name (docs/operate/backup.md#repair)";
 
@@ -35,7 +35,7 @@ pub fn check(states: &Responses<ConfigEntries>, report: &mut Report) {
     for (id, entries) in states {
         let Some(entries) = report.or_fail(BROKERS, entries.as_ref()) else { continue };
         let conditions = config_value(entries, CONDITIONS);
-        if conditions.is_none() && entries.iter().any(|it| it.name == SHARDS) {
+        if conditions.is_none() && entries.iter().any(|it| it.name == SHARDS && !it.is_sensitive) {
             report
                 .add(
                     Severity::NotChecked,

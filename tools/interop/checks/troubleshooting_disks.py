@@ -38,7 +38,7 @@ def full_disk(scene: Scene) -> None:
         expect_agreement(broker, status="healthy")
 
 
-@stages("LOG DIRECTORY IS OFFLINE", "their log directory failed or is missing from log.dirs")
+@stages("LOG DIRECTORY IS OFFLINE", "their log directory failed or is missing from log.dirs", long=True)
 def failed_log_directory(scene: Scene) -> None:
     second = scene.work / "second"
     broker = scene.used_broker({"log.dirs": f"{scene.work / 'data'},{second}", "millrace.shards": 2})
@@ -91,7 +91,7 @@ def unflushed_records(scene: Scene) -> None:
     scene.warns(broker)
 
 
-@stages("cannot open partition")
+@stages("cannot open partition", long=True)
 def unreadable_partition(scene: Scene) -> None:
     broker = scene.used_broker()
     first_segment(broker).with_name("partition.metadata").write_text("garbage")

@@ -82,7 +82,7 @@ def wrong_settings(scene: Scene) -> None:
         scene.logs(broker)
 
 
-@stages("cannot bind", "ANYONE who can connect to", "the admin port is off", needs=("network",))
+@stages("cannot bind", "ANYONE who can connect to", "the admin port is off", needs=("network",), long=True)
 def occupied_and_open_ports(scene: Scene) -> None:
     namespaces.enter_network()
     run(["ip", "link", "set", "lo", "up"])

@@ -48,6 +48,22 @@ tests:
               summary: a cannot use the new certificates of listener SSL
               description: The broker keeps the old ones, but may not start again. Its log has the reason.
 
+  - name: a changed password of the nodes
+    interval: 1m
+    input_series:
+      - series: millrace_node_logins_refused{instance="a"}
+        values: 0 3x10
+      - series: millrace_node_logins_refused{instance="rotating"}
+        values: 0x4 3 3 3 0
+    alert_rule_test:
+      - alertname: MillraceNodeLoginRefused
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a}
+            exp_annotations:
+              summary: a cannot log in to other nodes
+              description: Only open connections work, so restart no node. millrace-tools health names the cause.
+
   - name: a failed disk
     interval: 1m
     input_series:

@@ -82,6 +82,8 @@ pub struct Counters {
     throttle_ms: [Counter; QuotaKind::ALL.len()],
     /// By [`AuthenticationResult`].
     authentications: [Counter; 4],
+    refused_logins: Counter,
+    locked_out: Counter,
 }
 
 /// How an authentication with SASL, or its session, has ended.
@@ -121,7 +123,27 @@ impl Counters {
             throttles: Default::default(),
             throttle_ms: Default::default(),
             authentications: Default::default(),
+            refused_logins: Counter::default(),
+            locked_out: Counter::default(),
         })
+    }
+
+    /// How many brokers and controllers have refused the last trial of this node's credentials.
+    pub(crate) fn refused_logins(&self) -> u64 {
+        self.refused_logins.get()
+    }
+
+    pub(crate) fn set_refused_logins(&self, count: u64) {
+        self.refused_logins.set(count);
+    }
+
+    /// Whether the broker has had no valid password for the other brokers since its start.
+    pub(crate) fn is_locked_out(&self) -> bool {
+        self.locked_out.get() != 0
+    }
+
+    pub(crate) fn set_locked_out(&self, is_locked_out: bool) {
+        self.locked_out.set(is_locked_out.into());
     }
 
     /// The number of requests.

@@ -77,6 +77,8 @@ pub struct QuorumSettings {
     pub broker_config: Arc<dyn DynamicBrokerConfig>,
     /// The SCRAM credentials that a new cluster begins with.
     pub initial_credentials: Vec<UserScramCredential>,
+    /// Those with which this node logs in to others. A new cluster also gets these, unless it has the users.
+    pub own_credentials: Vec<UserScramCredential>,
 }
 
 impl QuorumSettings {

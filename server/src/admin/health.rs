@@ -21,6 +21,8 @@ pub(super) enum Health {
     CatchingUp { lagging_replicas: usize },
     /// It serves no client, because the cluster has ACLs.
     Suspended,
+    /// It cannot replicate, because it has had no valid password since its start.
+    LockedOut,
     /// It accepts connections, but its storage waits for file descriptors or memory.
     LacksResources,
     /// It writes its state to disk.
@@ -68,6 +70,9 @@ impl Health {
         if running.signals.suspension.is_active() {
             return Self::Suspended;
         }
+        if broker.counters.iter().any(|it| it.is_locked_out()) {
+            return Self::LockedOut;
+        }
         if running.signals.readiness.lacks_resources() {
             return Self::LacksResources;
         }
@@ -113,6 +118,7 @@ impl Health {
                 format!("the broker serves clients, but has replicas that are not in sync ({lagging_replicas})")
             }
             Self::Suspended => "the broker serves no clients, because it has no authorizer for the ACLs of its cluster".to_owned(),
+            Self::LockedOut => "the broker cannot log in to other brokers: create its user, or correct its password".to_owned(),
             Self::LacksResources => {
  "storage waits for file descriptors, memory or threads: the log names the limit".to_owned()
  }

@@ -210,6 +210,14 @@ fn configs(resource_type: i8) -> m::describe_configs::DescribeConfigsRequestReso
     }
 }
 
+fn logins() -> m::describe_configs::DescribeConfigsRequestResource {
+    m::describe_configs::DescribeConfigsRequestResource {
+        resource_type: 4,
+        resource_name: "1".into(),
+        configuration_keys: Some(vec!["millrace.logins.fresh".into()]),
+    }
+}
+
 fn alter(resource_type: i8) -> m::alter_configs::AlterConfigsRequestResource {
     m::alter_configs::AlterConfigsRequestResource {
         resource_type,
@@ -459,6 +467,7 @@ fn handlers_check_the_permissions_that_their_apis_declare() {
                 topics: topics!(offset_for_leader_epoch::OffsetForLeaderEpochRequestTopic { topic })
             }
             DescribeConfigsRequest { resources: vec![configs(2), configs(4), configs(32)] }
+            DescribeConfigsRequest { resources: vec![logins()] }
             AlterConfigsRequest { resources: vec![alter(2), alter(4), alter(32)] }
             DescribeLogDirsRequest {}
             CreatePartitionsRequest { topics: topics!(create_partitions::CreatePartitionsRequestTopic { name }) }

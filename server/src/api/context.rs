@@ -25,6 +25,7 @@ use super::authorization::{AuditLog, Authorizer, configured_authorizer};
 use super::auto_create::Creations;
 use super::conditions::NodeConditions;
 use super::init_producer_id::ProducerIds;
+use super::node_logins::NodeLogins;
 use super::peer::Peer;
 use super::quotas::ClientQuotas;
 use super::relay::Reporter;
@@ -59,6 +60,7 @@ pub struct Broker<E: Env> {
     /// Decides what clients may access. `None` allows everything.
     pub authorizer: Option<Box<dyn Authorizer>>,
     pub(super) audit: AuditLog,
+    pub(super) node_logins: NodeLogins,
     /// The controllers of the cluster. `None` in a single node, whose controller is on shard 0.
     pub controllers: Option<Controllers<E>>,
     /// The controller of a quorum, if the handlers serve its listeners and not those of a broker.
@@ -128,6 +130,7 @@ impl<E: Env> Broker<E> {
         Self {
             authorizer: configured_authorizer(&client, &config),
             audit: AuditLog::default(),
+            node_logins: NodeLogins::default(),
             activity: if is_watched { Activity::new(client.shards()) } else { Activity::default() },
             started: Clock { monotonic: client.env().now(), wall_ms: client.env().wall_ms() },
             leader_throttle: ReplicationThrottle::of_leader(config.node_id, sent_to_followers),

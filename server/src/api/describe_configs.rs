@@ -7,6 +7,8 @@
 //! A broker with tiered storage also has [`TIERING_STATUS`], and every broker [`QUARANTINED`] and [`CONDITIONS`], but only for a
 //! request that names them.
 
+use std::rc::Rc;
+
 use millrace_engine::codec::Str;
 use millrace_engine::io::Env;
 use millrace_engine::log::quarantine_note::is_quarantined;
@@ -17,7 +19,7 @@ use millrace_engine::types::NodeId;
 
 use super::api_error::ApiError;
 use super::authorization::Operation;
-use super::{Broker, RequestContext, conditions, loggers};
+use super::{Broker, RequestContext, conditions, loggers, node_logins};
 use crate::config::describe::{
     ConfigEntry, ConfigSource, ConfigSynonym, describe_broker, describe_broker_defaults,
     describe_client_metrics, describe_group, describe_topic,
@@ -39,10 +41,13 @@ const QUARANTINED: &str = "millrace.quarantined.directories";
 const CONDITIONS: &str = "millrace.conditions";
 
 pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+    broker: &Rc<Broker<E>>,
     context: &RequestContext,
     request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
+    if let Some(response) = node_logins::describe(broker, context, &request).await {
+        return response;
+    }
     // The thread of a controller cannot call shards.
     let is_asked =
         |name| broker.controller.is_none() && request.resources.iter().any(|it| asks_for(it, name));
@@ -124,7 +129,7 @@ async fn quarantined<E: Env>(broker: &Broker<E>) -> DescribeConfigsResponseConfi
 }
 
 /// A part of the broker's state, in the shape of a setting.
-fn state(name: &'static str, value: String) -> DescribeConfigsResponseConfig {
+pub(super) fn state(name: &'static str, value: String) -> DescribeConfigsResponseConfig {
     DescribeConfigsResponseConfig {
         name: Str::from_static(name),
         value: Some(value.into()),

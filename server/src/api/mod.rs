@@ -17,6 +17,7 @@ pub mod context;
 mod epoch_groups;
 mod grouping;
 pub(crate) mod leader;
+pub(crate) mod node_logins;
 pub(crate) mod on_controller;
 mod other_shards;
 mod peer;
@@ -127,6 +128,7 @@ pub(crate) use other_shards::{on_shard, tell_shard};
 pub use peer::{Peer, Principal};
 pub use quotas::Rate;
 use quotas::RequestTimer;
+pub(crate) use sasl::learn_own_password;
 use stage::Stage;
 pub use transactions::marker_delivery::deliver_markers;
 
@@ -314,7 +316,7 @@ served! {
     create_acls CreateAclsRequest [Alter Cluster],
     delete_acls DeleteAclsRequest [Alter Cluster],
     describe_configs DescribeConfigsRequest
-        [DescribeConfigs Cluster, DescribeConfigs Group, DescribeConfigs Topic],
+        [DescribeConfigs Cluster, DescribeConfigs Group, DescribeConfigs Topic, Describe Cluster],
     alter_configs AlterConfigsRequest [AlterConfigs Cluster, AlterConfigs Group, AlterConfigs Topic],
     alter_replica_log_dirs AlterReplicaLogDirsRequest [Alter Cluster],
     describe_log_dirs DescribeLogDirsRequest [Describe Cluster],

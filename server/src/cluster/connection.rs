@@ -30,7 +30,7 @@ use crate::protocol::frame::{SIZE_BYTES, frame_size, request_frame, split_frame}
 use crate::protocol::header::get_response_header;
 use crate::protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, Request};
 use crate::protocol::{ApiKey, ErrorCode, RequestHeader};
-use crate::tls_stream::{Either, EitherStream, TlsStream};
+use crate::tls_stream::{Either, EitherStream, HandshakeError, TlsStream};
 
 /// The version of the first request. Every node that a cluster can contain supports it.
 const API_VERSIONS_VERSION: i16 = 3;
@@ -113,6 +113,11 @@ pub enum NodeErrorCause {
 }
 
 impl NodeErrorCause {
+    /// Whether one side does not accept the certificate or the password of the other.
+    pub(crate) const fn is_refusal(&self) -> bool {
+        matches!(self, Self::Tls(_) | Self::Authentication(_))
+    }
+
     /// Whether the same request may succeed later, on a new connection.
     #[must_use]
     pub fn is_retriable(&self) -> bool {
@@ -227,7 +232,11 @@ impl<S: StreamSocket> Shared<S> {
 }
 
 fn disconnected(error: &io::Error) -> NodeErrorCause {
-    NodeErrorCause::Disconnected(error.to_string())
+    match error.kind() {
+        // With TLS 1.3, a client learns only after its handshake that its certificate is refused.
+        io::ErrorKind::InvalidData => NodeErrorCause::Tls(error.to_string()),
+        _ => NodeErrorCause::Disconnected(error.to_string()),
+    }
 }
 
 /// How many bytes are missing from the first frame, as far as known.
@@ -276,28 +285,7 @@ impl<E: Env> NodeConnection<E> {
         Self::connect_with(env, address, client_id, timeout_ms, &NodeSecurity::default()).await
     }
 
-    /// Connects to a node, negotiates versions and authenticates. Host names are resolved on another thread.
-    ///
-    /// # Errors
-    /// [`NodeError`] if that fails or takes longer than `timeout_ms`.
-    pub async fn connect_with(
-        env: &E,
-        address: &HostPort,
-        client_id: &str,
-        timeout_ms: u64,
-        security: &NodeSecurity,
-    ) -> Result<Self, NodeError> {
-        let result = Self::connect_once(env, address, client_id, timeout_ms, security).await;
-        if let Err(NodeError { cause: NodeErrorCause::Authentication(_), .. }) = &result
-            && let Some(login) = security.login.as_ref().and_then(|it| it.as_java_reads())
-        {
-            let security = NodeSecurity { login: Some(login), ..security.clone() };
-            return Self::connect_once(env, address, client_id, timeout_ms, &security).await;
-        }
-        result
-    }
-
-    async fn connect_once(
+    pub(super) async fn connect_once(
         env: &E,
         address: &HostPort,
         client_id: &str,
@@ -549,7 +537,13 @@ async fn open_transport<E: Env>(
     let config =
         config.ok_or_else(|| NodeErrorCause::Tls("no certificates are loaded".to_owned()))?;
     let connected = Box::pin(TlsStream::connect(env, stream, config, host)).await;
-    connected.map(Either::Tls).map_err(|error| NodeErrorCause::Tls(error.to_string()))
+    connected.map(Either::Tls).map_err(|error| match error {
+        // A node that stops causes these too.
+        HandshakeError::Closed | HandshakeError::Io(_) => {
+            NodeErrorCause::Connect(format!("TLS handshake failed: {error}"))
+        }
+        _ => NodeErrorCause::Tls(error.to_string()),
+    })
 }
 
 /// Tries the addresses of the host until one accepts the connection.

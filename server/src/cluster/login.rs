@@ -5,12 +5,19 @@ use std::cell::Cell;
 use millrace_engine::io::Env;
 use millrace_engine::types::Nanos;
 
-use super::connection::{NodeConnection, NodeErrorCause};
+use super::connection::{HostPort, NodeConnection, NodeError, NodeErrorCause};
+use crate::config::cluster::NodeSecurity;
 use crate::event::race;
 use crate::sasl::client::{Authentication, Login, LoginError, Next};
 
 /// How often a request checks whether another one has renewed the session. Milliseconds.
 const RENEWAL_POLL_MS: u64 = 1;
+
+/// The login that the files of this node have now.
+pub(super) async fn configured_login(env: &impl Env, security: &NodeSecurity) -> Option<Login> {
+    let source = security.login_source.clone()?;
+    env.run_blocking(move || source.read()).await.ok()?
+}
 
 /// The SASL session of a connection.
 pub(super) struct NodeSession {
@@ -44,6 +51,41 @@ impl<E: Env> Drop for Attempt<'_, E> {
 }
 
 impl<E: Env> NodeConnection<E> {
+    /// Connects to a node, negotiates versions and authenticates. Host names are resolved on another thread.
+    ///
+    /// # Errors
+    /// [`NodeError`] if that fails or takes longer than `timeout_ms`.
+    pub async fn connect_with(
+        env: &E,
+        address: &HostPort,
+        client_id: &str,
+        timeout_ms: u64,
+        security: &NodeSecurity,
+    ) -> Result<Self, NodeError> {
+        let connect = async |login: Option<Login>| {
+            let mut security = NodeSecurity { login, ..security.clone() };
+            let result = Self::connect_once(env, address, client_id, timeout_ms, &security).await;
+            if let Err(NodeError { cause: NodeErrorCause::Authentication(_), .. }) = &result
+                && let Some(login) = security.login.as_ref().and_then(Login::as_java_reads)
+            {
+                security.login = Some(login);
+                return Self::connect_once(env, address, client_id, timeout_ms, &security).await;
+            }
+            result
+        };
+        let current = security.current_login();
+        let result = connect(current.clone()).await;
+        // The files may have a password before the cluster does, so it replaces only one that no longer works.
+        if let Err(NodeError { cause: NodeErrorCause::Authentication(_), .. }) = &result
+            && let Some(source) = &security.login_source
+            && let Some(login) = configured_login(env, security).await
+            && current.as_ref() != Some(&login)
+        {
+            return connect(Some(login.clone())).await.inspect(|_| source.adopt(login));
+        }
+        result
+    }
+
     /// Authenticates if that is due, or waits for the request that does.
     pub(super) async fn ensure_session(&self, timeout_ms: u64) -> Result<(), NodeErrorCause> {
         let Some(session) = &self.session else { return Ok(()) };

@@ -7,6 +7,7 @@
 //! `full_disk` hands partitions over while the disk is full, and `hanging_disk` while it hangs.
 //! `in_sync_replicas` proposes changes of in-sync replicas.
 //! `log_reports` describes the logs of partitions without a leader to the controller.
+//! `login_trial` tests whether other nodes accept the credentials of this one.
 //! `metadata_fetcher` reads the metadata log.
 //! `offsets_topic` records how many partitions store groups.
 //! `request_queue` sends markers and verifications of transactions to other brokers.
@@ -26,6 +27,7 @@ pub mod lifecycle;
 mod log_dir_assignments;
 pub(crate) mod log_reports;
 mod login;
+pub(crate) mod login_trial;
 pub mod metadata_fetcher;
 pub mod offsets_topic;
 mod polling;

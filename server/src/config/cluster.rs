@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::controller::Mode;
 use super::listeners::{self, Endpoint, Listener, SecurityProtocol};
+use super::login_source::LoginSource;
 use super::sasl::{self, CONTROLLER_MECHANISM, INTER_BROKER_MECHANISM};
 use super::settings::Settings;
 use super::{Notice, Problem};
@@ -64,8 +65,17 @@ pub struct NodeSecurity {
     pub protocol: SecurityProtocol,
     /// The certificates, if the protocol has TLS.
     pub tls: Option<Arc<Reloading>>,
-    /// The credentials of this broker, if the protocol has SASL.
+    /// The credentials of this node at its start, if the protocol has SASL.
     pub login: Option<Login>,
+    /// Where it finds newer ones.
+    pub login_source: Option<Arc<LoginSource>>,
+}
+
+impl NodeSecurity {
+    /// The credentials for the next connection.
+    pub(crate) fn current_login(&self) -> Option<Login> {
+        self.login_source.as_ref().and_then(|it| it.adopted()).or_else(|| self.login.clone())
+    }
 }
 
 /// How long a broker waits for one controller. The defaults are shorter than Kafka's, so that it finds a new active controller sooner.
@@ -307,7 +317,8 @@ fn node_security(
 ) -> NodeSecurity {
     let login = protocol.has_sasl().then(|| sasl::node_login(s, listener, mechanism_key));
     let login = login.and_then(|login| login.map_err(|problem| problems.push(problem)).ok());
-    NodeSecurity { listener: listener.to_owned(), protocol, tls: None, login }
+    let login_source = login.is_some().then(|| LoginSource::new(s, listener, mechanism_key));
+    NodeSecurity { listener: listener.to_owned(), protocol, tls: None, login, login_source }
 }
 
 /// Finds the listener for other brokers. Like Kafka, it defaults to the listener that has the name of the security protocol.

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use millrace_engine::metadata::record::UserScramCredential;
+use millrace_formats::scram::ScramCredentials;
 
 use super::Problem;
 use super::controller::Mode;
 use super::settings::Settings;
+use crate::sasl::client::Login;
 use crate::sasl::scram::{ITERATIONS, ScramHash, random_text};
 use crate::sasl::{Mechanism, Secret};
 
@@ -38,6 +40,26 @@ enum Password {
 }
 
 impl InitialUser {
+    /// The user that a node logs in as, if it uses SCRAM.
+    pub(crate) fn of_login(login: &Login) -> Option<Self> {
+        let Login::Scram(hash, own) = login else { return None };
+        Some(Self {
+            hash: *hash,
+            name: own.user.clone(),
+            salt: None,
+            iterations: *ITERATIONS.start(),
+            password: Password::Clear(own.password.clone()),
+        })
+    }
+
+    /// Derives a record that equals the user's among `stored` if the password is the same.
+    pub(crate) fn credential_like(mut self, stored: &ScramCredentials) -> UserScramCredential {
+        if let Some(found) = stored.get(&(self.hash as i8, self.name.clone())) {
+            (self.salt, self.iterations) = (Some(found.salt.to_vec()), found.iterations);
+        }
+        self.credential()
+    }
+
     /// Derives the record, which takes milliseconds.
     #[must_use]
     pub fn credential(&self) -> UserScramCredential {

@@ -27,6 +27,11 @@ impl JaasFile {
         Self { path: Some(path.display().to_string()), ..Self::default() }
     }
 
+    /// The same file, which will be read again.
+    pub(super) fn unread(&self) -> Self {
+        Self { path: self.path.clone(), ..Self::default() }
+    }
+
     fn sections(&self) -> Result<&Sections, Problem> {
         let read = || read_file(self.path.clone(), &JavaOptions::detect().text());
         self.sections.get_or_init(read).as_ref().map_err(Problem::clone)

@@ -34,6 +34,7 @@ mod jaas_source;
 pub mod listeners;
 #[cfg_attr(doc, doc(hidden))]
 pub mod log_cleaner;
+mod login_source;
 pub(crate) mod overrides;
 mod pin_cores;
 mod protection;
@@ -241,9 +242,15 @@ fn load_text(
         Vec::new()
     });
     let mut pairs = overrides::parse(overrides, &mut problems);
+    let origin = login_source::Origin {
+        file: file_name.map(Into::into),
+        properties: properties.clone(),
+        overrides: pairs.clone(),
+    };
     let resolution = providers::Resolution::resolve(&properties, &mut pairs);
     let mut read = settings::read(&properties, &pairs);
     read.settings.jaas_file = jaas_file;
+    read.settings.origin = origin.into();
     let mut about_file = None;
     if let Some(name) = file_name.filter(|_| problems.is_empty()) {
         match file::check_understood(name, &properties, &read.settings) {

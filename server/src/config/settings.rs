@@ -13,6 +13,7 @@ use super::definitions::{self, Definition, Status};
 use super::describe::synonym_names;
 use super::dynamic;
 use super::jaas_source::JaasFile;
+use super::login_source::Origin;
 use super::properties::Property;
 use super::suggest::nearest;
 use super::{Notice, Problem, tiering};
@@ -32,6 +33,7 @@ pub struct Settings {
     unknown: BTreeMap<String, String>,
     overrides: BrokerOverrides,
     pub(super) jaas_file: JaasFile,
+    pub(super) origin: Arc<Origin>,
 }
 
 pub(super) struct ParsedSettings {
@@ -51,6 +53,7 @@ pub(super) fn read(properties: &[Property], overrides: &[(String, String)]) -> P
         unknown: BTreeMap::new(),
         overrides: BrokerOverrides::default(),
         jaas_file: JaasFile::default(),
+        origin: Arc::default(),
     };
     let mut read = ParsedSettings { settings, notices: Vec::new(), problems: Vec::new() };
 

@@ -36,6 +36,8 @@ pub struct StorageConfig {
     pub may_be_single_node: bool,
     /// Whether `controller.quorum.voters` is set.
     pub has_static_voters: bool,
+    /// Whether the settings list more than one controller.
+    pub has_several_controllers: bool,
     /// `unstable.feature.versions.enable`.
     pub allows_unstable_features: bool,
     /// `metadata.log.dir`, or the first log directory.
@@ -96,6 +98,7 @@ impl StorageConfig {
             is_controller: has_role("controller"),
             may_be_single_node,
             has_static_voters: !voters.is_empty(),
+            has_several_controllers: !is_alone,
             allows_unstable_features: s.boolean("unstable.feature.versions.enable"),
             metadata_dir,
             dirs,

@@ -52,6 +52,13 @@ impl TlsConfig {
         self.pairs(current).for_each(|(_, context, settings)| context.refresh(settings));
     }
 
+    /// Like [`Self::refresh`]. Returns the listeners whose files would prevent the next start.
+    pub(crate) fn refresh_and_check(&self, current: &Self) -> Vec<String> {
+        self.refresh(current);
+        let unusable = self.pairs(current).filter(|(_, context, it)| !context.could_open(it));
+        unusable.map(|(name, ..)| name.clone()).collect()
+    }
+
     /// Checks the certificates of the listeners that a dynamic change of these settings concerns, which blocks.
     pub(super) fn check_change<'k>(
         &self,

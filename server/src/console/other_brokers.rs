@@ -12,7 +12,7 @@ use millrace_engine::types::{Nanos, NodeId};
 
 use crate::api::relay::{Processed, RELAY_CLIENT_ID, admit_plain, charge_plain};
 use crate::api::{Broker, RequestContext};
-use crate::cluster::connection::{NodeConnection, NodeErrorCause, broker_address};
+use crate::cluster::connection::{NodeConnection, broker_address};
 use crate::protocol::frame::{SIZE_BYTES, response_frame};
 use crate::protocol::messages::api_versions::ApiVersionsResponseApiKey;
 use crate::protocol::messages::{ApiVersionsResponse, MillraceConsoleRequest};
@@ -115,7 +115,7 @@ impl<E: Env> OtherBrokers<E> {
         let connected =
             NodeConnection::connect_with(env, &address, RELAY_CLIENT_ID, timeout_ms, security);
         connected.await.map_err(|error| {
-            if matches!(error.cause, NodeErrorCause::Tls(_) | NodeErrorCause::Authentication(_)) {
+            if error.cause.is_refusal() {
                 let until = env.now().plus_ms(REJECTION_MS);
                 self.rejections.borrow_mut().push((epoch, until));
                 tracing::warn!(%error, "the console cannot connect to another broker");

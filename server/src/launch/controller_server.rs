@@ -15,10 +15,11 @@ use super::engine_settings::{
 };
 use super::listeners::Addresses;
 use super::{LaunchError, certificates, engine_error, token_keys};
-use crate::api::Broker;
+use crate::api::{Broker, learn_own_password, node_logins};
 use crate::config::BrokerConfig;
 use crate::config::controller::ControllerConfig;
 use crate::config::dynamic::ServerProperties;
+use crate::config::initial_users::InitialUser;
 use crate::config::listeners::Endpoint;
 use crate::controller::QuorumController;
 use crate::controller::report::ControllerReport;
@@ -79,6 +80,9 @@ impl ControllerTemplate {
     pub fn quorum_settings(&self) -> QuorumSettings {
         let Self { config, own, .. } = self;
         let address = |it: &Endpoint| Address { host: it.host.clone(), port: it.port };
+        let of_broker = config.cluster.iter().flat_map(|it| &it.broker_security.login);
+        let own_users =
+            own.security.login.iter().chain(of_broker).filter_map(InitialUser::of_login);
         QuorumSettings {
             node_id: config.node_id,
             cluster_id: configured_cluster_id(config),
@@ -103,6 +107,7 @@ impl ControllerTemplate {
             },
             broker_config: Arc::new(ServerProperties(Arc::clone(config))),
             initial_credentials: initial_credentials(config),
+            own_credentials: own_users.map(|it| it.credential()).collect(),
         }
     }
 
@@ -148,6 +153,10 @@ impl ControllerTemplate {
             certificates::open(&acceptor.broker).await?;
         }
         super::shard_server::listen(&acceptor, &addresses).await?;
+        env.spawn(learn_own_password(Rc::clone(&acceptor.broker)));
+        if !config.has_broker() {
+            Box::pin(node_logins::watch(&acceptor.broker)).await;
+        }
         Ok(RunningController { quorum, signals })
     }
 }

@@ -20,7 +20,7 @@ use super::listeners::Addresses;
 use super::promotion::Promotion;
 use super::{LaunchError, certificates, startup_topics, token_keys};
 use crate::admin::queue::AdminQueue;
-use crate::api::{Broker, deliver_markers, on_shard, serve_other_shards};
+use crate::api::{Broker, deliver_markers, node_logins, on_shard, serve_other_shards};
 use crate::cluster::controlled_shutdown::ShutdownRequest;
 use crate::cluster::controller_channel::ControllerChannel;
 use crate::cluster::duplicate_id::remember_refusal;
@@ -160,6 +160,9 @@ impl ServerTemplate {
         }
         if result.is_ok() {
             result = listen(&acceptor, &self.addresses).await;
+        }
+        if result.is_ok() {
+            Box::pin(node_logins::watch(&acceptor.broker)).await;
         }
         drop(self.startup_result.send(result));
         if let Some(store) = self.store {

@@ -15,6 +15,7 @@ from . import consumer_protocol, exactly_once, quotas, streams_groups, transacti
 from . import kafka_brokers, secured_bad_input, secured_clients, secured_cluster  # noqa: F401
 from . import commands_access, commands_cluster  # noqa: F401
 from . import hand_over, manual, runbook  # noqa: F401
+from . import manual_secured  # noqa: F401
 from . import failover  # noqa: F401
 from . import commands_elections, commands_json, commands_share  # noqa: F401
 from . import reassignments, rebalance  # noqa: F401

@@ -35,14 +35,20 @@ CODE = re.compile(r"^( *)```(\w+)\n(.*?)^\1```", re.MULTILINE | re.DOTALL)
 SMALL = "".join(f"{key}={value}\n" for key, value in (SETTINGS | {"offsets.topic.num.partitions": 3, "millrace.admin.listener": ""}).items())
 
 
+def blocks_of(page: str, title: str, language: str = "sh") -> list[str]:
+    sections = re.split(r"^#+ ", (provision.ROOT / f"docs/{page}.md").read_text(), flags=re.MULTILINE)
+    [section] = [text for text in sections if text.startswith(f"{title}\n")]
+    return [textwrap.dedent(code) for _, kind, code in CODE.findall(section) if kind == language]
+
+
 class Page:
     """A page of the manual. This process moves to a network of its own, which has the addresses of the manual."""
 
     def __init__(self, context: Context, name: str, folder: str = "operate") -> None:
         self.text, self.work, self.followed = (provision.ROOT / f"docs/{folder}/{name}.md").read_text(), context.work, set()
-        self.path = self.work / "bin"
+        self.name, self.path = f"{folder}/{name}", self.work / "bin"
         self.path.mkdir(parents=True)
-        programs = [*map(context.target.binary.with_name, ("millrace", "millrace-tools")), *map(Path, map(shutil.which, ("cat", "openssl")))]
+        programs = [*map(context.target.binary.with_name, ("millrace", "millrace-tools")), *map(Path, map(shutil.which, ("cat", "mv", "openssl", "sed")))]
         for program in programs:
             (self.path / program.name).symlink_to(program.resolve())
         namespaces.enter_network()
@@ -50,8 +56,7 @@ class Page:
         run(["ip", "address", "add", "10.0.0.1/16", "dev", "lo"])
 
     def blocks(self, title: str, language: str = "sh") -> list[str]:
-        [section] = [text for text in re.split(r"^#+ ", self.text, flags=re.MULTILINE) if text.startswith(f"{title}\n")]
-        return [textwrap.dedent(code) for _, kind, code in CODE.findall(section) if kind == language]
+        return blocks_of(self.name, title, language)
 
     def command(self, script: str, directory: Path) -> list[str]:
         return ["env", "-C", str(directory), f"PATH={self.path}", "/bin/bash", "-euo", "pipefail", "-c", script]

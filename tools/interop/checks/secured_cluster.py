@@ -2,7 +2,6 @@
 
 from pathlib import Path
 
-import provision
 from check import FRESH, Context, check, expect
 from client import tool
 from cluster import Cluster
@@ -10,6 +9,7 @@ from credentials import Authority
 
 from . import confluent, sigkill
 from .cluster import PARTITIONS, REPLICAS, SETTINGS, TOPIC, compare_replicas, wait_in_sync
+from .manual import blocks_of
 from .quotas import CONFIGS
 from .secured import AUTHORIZER, Login, allow_own_names, jaas, password, set_password
 
@@ -84,18 +84,16 @@ def migration(context):
 
 def secure_as_documented(cluster: Cluster, authority: Authority) -> None:
     """Gives the brokers the example of docs/operate/security.md, with the addresses and certificates of this check."""
-    text = (provision.ROOT / "docs/operate/security.md").read_text().split("\n## Clusters\n")[1].split("```properties\n")[1].split("```")[0]
-    text = text.replace("\\\n", "").replace("ca.pem", str(authority.certificate))
-    for name in ("broker", "controller"):
-        text = text.replace(f"CN={name}", f"CN={name},O=Tests")
-    example = dict(line.split("=", 1) for line in text.splitlines())
-    key = authority.issue("broker").settings()
+    [recipe], [passwords] = blocks_of("operate/secure-cluster", "A secured cluster", "properties"), blocks_of("operate/security", "Clusters", "properties")
+    text = (recipe.split("\n\n")[1] + passwords).replace("\\\n", "").replace("ca.pem", str(authority.certificate))
+    example = dict(line.split("=", 1) for line in text.replace("CN=node", "CN=node,O=Tests").splitlines())
+    key = authority.issue("node").settings()
     for broker in cluster.brokers.values():
         broker.overrides = {**example, **key, "listeners": f"SASL_SSL://{broker.bootstrap}", "millrace.shards": 2}
     shared = {name: example[name] for name in ("listener.security.protocol.map", "authorizer.class.name", "super.users")}
     for controller in cluster.controllers.values():
-        controller.overrides = {**shared, **authority.issue("controller").settings(), **authority.trust, "ssl.client.auth": "required"}
-    cluster.format_options = [f"--add-scram=SCRAM-SHA-512=[name={user},password={password(user)}]" for user in ("admin", "broker", USER)]
+        controller.overrides = {**shared, **key, **authority.trust, "ssl.client.auth": "required"}
+    cluster.format_options = [f"--add-scram=SCRAM-SHA-512=[name={user},password={password(user)}]" for user in ("admin", "node", USER)]
 
 
 def set_default_quotas(login: Login, file: Path, quotas: str) -> None:

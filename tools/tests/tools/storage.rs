@@ -145,7 +145,7 @@ fn format_writes_the_identity_the_voters_and_the_first_records() {
 #[test]
 fn format_refuses_bad_flags_before_it_writes() {
     for (quorum, flags, message) in [
-        (DYNAMIC, "-g", "must specify one of"),
+        ("controller.quorum.bootstrap.servers=a:9093", "-g", "must specify one of"),
         (DYNAMIC, "-s -N", "cannot be used with"),
         (DYNAMIC, "-s -r 2.8", "Unknown metadata.version"),
         (DYNAMIC, "-s -r 4.4", "Unknown metadata.version"),

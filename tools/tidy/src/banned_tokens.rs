@@ -126,6 +126,7 @@ pub const BANS: &[BannedTokens] = &[
         scope: BROKER,
         except: &[
             ("server/security/src/tls/reloading.rs", "all threads use the same certificates"),
+            ("server/src/config/login_source.rs", "all threads log in with the same password"),
             (
                 "server/src/fetch_sessions/cache.rs",
                 "a client may continue its session on any shard",

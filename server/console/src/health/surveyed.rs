@@ -6,6 +6,7 @@ use millrace_admin::admin::Admin;
 use millrace_admin::broker_dirs;
 use millrace_admin::configs::{self, ConfigEntries, ConfigKind};
 use millrace_admin::findings::{Report, Severity};
+use millrace_admin::health::logins::{self, Purpose};
 use millrace_admin::health::{
     BROKERS, PARTITIONS, QUORUM, THROTTLES, brokers, conditions, partitions, quarantine, tiering,
     voters,
@@ -30,6 +31,7 @@ pub(super) fn check(host: &Arc<dyn Host>, user: &User, may_read_settings: bool) 
         voters::check_at_brokers(survey, &states, &mut report);
         let dirs = survey.ask_each(|_, client| broker_dirs::describe(client, Some(&[])));
         brokers::check_disks(&dirs, &mut report);
+        logins::check(survey, Purpose::Console, &mut report);
         if may_read_settings {
             rates = idle_rates(survey);
         } else {

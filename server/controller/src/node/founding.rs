@@ -126,12 +126,13 @@ impl Node {
         let ids = &self.kraft.state.static_voters;
         let is_static = ids.len() == self.settings.voters.len()
             && ids.iter().all(|id| self.settings.static_address(*id).is_some());
+        let is_blank = !self.format.is_formatted && self.identity_jobs.is_none();
         match is_empty {
             false if voters::contains(&recorded, self.key) => Ok(listed(&recorded)),
             false if recorded.is_empty() && is_static && !ids.is_empty() => Ok(configured()),
             true if !self.settings.voters.is_empty() => Ok(configured()),
             true if !self.format.voters.is_empty() => Ok(listed(&self.format.voters)),
-            true if !self.format.is_formatted && self.identity_jobs.is_none() => {
+            true if is_blank || self.format.is_undecided => {
                 Ok(self.settings.bootstrap_servers.iter().map(|at| (None, at.clone())).collect())
             }
             _ => {

@@ -107,7 +107,10 @@ pub enum OpenError {
 /// What `storage format` has left, or the defaults.
 #[derive(Debug, Default)]
 pub struct Format {
+    /// Whether the format has decided how the node gets its quorum.
     pub is_formatted: bool,
+    /// Whether it has left that to `controller.quorum.bootstrap.servers` instead, with a snapshot that has neither voters nor records.
+    pub is_undecided: bool,
     /// `--initial-controllers`, or this node for `--standalone`.
     pub voters: Vec<Voter>,
     /// The first records of a new cluster.
@@ -359,12 +362,20 @@ impl<E: Env> Opener<'_, E> {
             format.voters.extend(read.voters);
             if read.image.features.level(METADATA_VERSION) > 0 {
                 format.records = read.image.to_records();
+            } else if format.voters.is_empty() && path.starts_with(&self.dir) {
+                (format.is_formatted, format.is_undecided) = (false, true);
             }
         }
         if format.records.is_empty() {
             format.records = cluster_records(&[]);
         }
         format.records.extend(self.settings.initial_credentials.iter().cloned().map(Into::into));
+        for own in &self.settings.own_credentials {
+            let is_same_user = |record: &MetadataRecord| matches!(record, MetadataRecord::UserScramCredential(it) if it.name == own.name && it.mechanism == own.mechanism);
+            if !format.records.iter().any(is_same_user) {
+                format.records.push(own.clone().into());
+            }
+        }
         Ok(format)
     }
 

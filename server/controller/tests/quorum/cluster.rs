@@ -117,6 +117,7 @@ pub fn settings(id: NodeId, voters: NodeId) -> QuorumSettings {
         },
         broker_config: Arc::new(FixedBrokerConfig::new(Default::default())),
         initial_credentials: Vec::new(),
+        own_credentials: Vec::new(),
     }
 }
 

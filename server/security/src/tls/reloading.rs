@@ -133,6 +133,12 @@ impl Reloading {
         Ok(())
     }
 
+    /// Whether [`Reloading::open`] would accept the files as they are now, which blocks.
+    #[must_use]
+    pub fn could_open(&self, settings: &TlsSettings) -> bool {
+        self.load_if_changed(settings).is_ok()
+    }
+
     /// Checks whether [`Reloading::refresh`] would accept these settings, which blocks.
     ///
     /// # Errors

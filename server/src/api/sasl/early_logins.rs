@@ -3,11 +3,46 @@
 //! It has to accept the passwords that it was formatted with or last knew, or the leader could not bring it the current ones. They may
 //! have been revoked, so such a login serves only the quorum until it can be checked again.
 
+use std::rc::Rc;
+use std::sync::Arc;
+
 use millrace_engine::io::Env;
 use millrace_engine::metadata::MetadataImage;
 
-use super::super::{Broker, Peer, RequestError};
+use super::super::{Broker, Peer, RequestError, node_logins};
+use crate::cluster::login_trial::{Answer, after_restart, try_logins};
+use crate::config::initial_users::InitialUser;
 use crate::protocol::ApiKey;
+
+/// How often a controller that has not caught up tries its own password. Milliseconds.
+const TRIAL_INTERVAL_MS: u64 = 2_000;
+
+/// Lets the leader in if the password of the nodes has changed while this controller was down. The password in its files may be the
+/// outdated one, so it counts only once a controller has accepted it.
+pub(crate) async fn learn_own_password<E: Env>(broker: Rc<Broker<E>>) {
+    let env = broker.client.env();
+    let controllers = node_logins::controllers(&broker.config).filter(|it| it.0.login.is_some());
+    let Some((security, addresses)) = controllers else { return };
+    loop {
+        env.sleep_until(env.now().plus_ms(TRIAL_INTERVAL_MS)).await;
+        if knows_current_users(&broker) || broker.client.is_stopping() {
+            broker.sasl.early_users.take();
+            return;
+        }
+        let security = after_restart(env, security).await;
+        let Some(user) = security.login.as_ref().and_then(InitialUser::of_login) else { continue };
+        if try_logins(env, &security, &addresses).await.contains(&Answer::Accepted) {
+            let mut image = MetadataImage::clone(&broker.image());
+            let with_user = env.run_blocking(move || {
+                let users = &mut Arc::make_mut(&mut image.access).credentials;
+                let own = user.credential_like(users);
+                users.insert((own.mechanism, own.name.to_string()), Arc::new(own));
+                Arc::new(image)
+            });
+            broker.sasl.early_users.replace(with_user.await.ok());
+        }
+    }
+}
 
 /// Whether the broker's image has the users of the cluster. That of a broker with shards always has.
 pub(super) fn knows_current_users<E: Env>(broker: &Broker<E>) -> bool {

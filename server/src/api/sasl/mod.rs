@@ -15,6 +15,7 @@ use millrace_engine::io::Env;
 use millrace_engine::metadata::MetadataImage;
 use millrace_engine::types::Nanos;
 
+pub(crate) use self::early_logins::learn_own_password;
 pub(super) use self::interruption::interrupt;
 use super::stage::Stage;
 use super::{Broker, Outcome, Peer, Principal, RequestError, ResponseFuture};
@@ -29,6 +30,8 @@ use crate::sasl::server::{Failure, ServerContext, ServerExchange, Step, Verifier
 /// The SASL listeners of one shard.
 pub struct Authenticator {
     listeners: BTreeMap<String, Listener>,
+    /// The users of a controller that has not caught up, with its own password once another controller has accepted that.
+    early_users: RefCell<Option<Arc<MetadataImage>>>,
 }
 
 struct Listener {
@@ -57,6 +60,7 @@ impl Authenticator {
         let listeners = config.listeners.iter();
         Self {
             listeners: listeners.map(|(name, config)| (name.clone(), listener(config))).collect(),
+            early_users: RefCell::default(),
         }
     }
 
@@ -241,7 +245,8 @@ fn step<E: Env>(
     }
     let is_early = matches!(exchange.mechanism, Mechanism::Scram(_))
         && !early_logins::knows_current_users(broker);
-    let (env, image) = (broker.client.env(), broker.image());
+    let early_users = broker.sasl.early_users.borrow().clone().filter(|_| is_early);
+    let (env, image) = (broker.client.env(), early_users.unwrap_or_else(|| broker.image()));
     let context = ServerContext { credentials: &image.access.credentials, now_ms: env.wall_ms() };
     let (token, user, expires_ms) = match exchange.steps.step(token, &context)? {
         Step::Done { token, user, expires_ms } => (token, user, expires_ms),

@@ -4,6 +4,7 @@ pub mod brokers;
 pub mod certificates;
 pub mod conditions;
 pub mod groups;
+pub mod logins;
 pub mod partitions;
 pub mod quarantine;
 pub mod tiering;

@@ -375,6 +375,14 @@ groups:
           summary: "{{ $labels.instance }} cannot use the new certificates of listener {{ $labels.listener }}"
           description: The broker keeps the old ones, but may not start again. Its log has the reason.
 
+      - alert: MillraceNodeLoginRefused
+        expr: millrace_node_logins_refused > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot log in to other nodes"
+          description: Only open connections work, so restart no node. millrace-tools health names the cause.
+
       - alert: MillraceMetricsTruncated
         expr: millrace_metrics_truncated == 1
         for: 10m

@@ -10,6 +10,7 @@ use clap::{Args, ValueEnum};
 use millrace_admin::admin::Admin;
 use millrace_admin::findings::{Report, Severity, Status};
 use millrace_admin::health::groups::Limits;
+use millrace_admin::health::logins::{self, LOGINS, Purpose};
 use millrace_admin::health::{
     BROKERS, CERTIFICATES, DISKS, GROUPS, PARTITIONS, QUORUM, THROTTLES, TIERING, TRANSACTIONS,
     brokers, conditions, groups, partitions, quarantine, tiering, voters,
@@ -67,13 +68,14 @@ impl HealthArgs {
         }
         let mut report = Report::default();
         let mut checks = if admin.locator.asks_controllers() {
-            voters::check_at_controllers(
-                admin.locator.find_leader(&mut admin.cluster),
-                &mut report,
-            );
+            let quorum = admin.locator.find_leader(&mut admin.cluster);
+            let has_logins = quorum.as_ref().is_ok_and(|it| {
+                logins::check_controllers(&admin.cluster, it, Purpose::Health, &mut report)
+            });
+            voters::check_at_controllers(quorum, &mut report);
             let message = "controllers describe only the quorum";
             report.add(Severity::NotChecked, BROKERS, message).remedy("use --bootstrap-server");
-            vec![QUORUM]
+            [QUORUM].into_iter().chain(has_logins.then_some(LOGINS)).collect()
         } else {
             self.check_cluster(admin, &mut report)?
         };
@@ -136,6 +138,7 @@ impl HealthArgs {
         if !self.skip.contains(&Optional::Certificates) {
             checks.extend(certificates::check(survey, &configs, report).then_some(CERTIFICATES));
         }
+        checks.extend(logins::check(survey, Purpose::Health, report).then_some(LOGINS));
         if !self.skip.contains(&Optional::Groups) {
             groups::check(survey, self.lag_limits(), report);
             checks.push(GROUPS);

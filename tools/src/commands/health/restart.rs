@@ -9,6 +9,7 @@ use millrace_admin::admin::Admin;
 use millrace_admin::broker_dirs;
 use millrace_admin::configs::config_value;
 use millrace_admin::findings::{Report, Severity, Subject};
+use millrace_admin::health::logins::{self, Purpose};
 use millrace_admin::health::partitions::{self, MIN_IN_SYNC};
 use millrace_admin::health::{BROKERS, PARTITIONS, QUORUM, voters};
 use millrace_admin::quorum::{Quorum, Replica};
@@ -85,6 +86,7 @@ impl Restart {
     ) -> Result<(), CommandError> {
         let id = self.id;
         let is_broker = survey.metadata.node(id).is_some() || survey.fenced.contains(&id);
+        logins::check(survey, Purpose::Restart(id), report);
         if is_broker {
             self.check_partitions(survey, report);
         }
@@ -124,6 +126,7 @@ impl Restart {
             Err(error) => report.fail(QUORUM, error),
             Ok(false) => {}
         }
+        logins::check_controllers(&admin.cluster, &quorum, Purpose::Restart(id), report);
         self.check_quorum(quorum, &mut || admin.locator.find_leader(&mut admin.cluster), report);
         Ok(())
     }

@@ -85,7 +85,8 @@ impl FormatArgs {
                 directory_id: Some(own.map_or_else(random_uuid, |key| key.directory_id)),
                 wal: None,
             };
-            write_dir(dir, &meta, &records, voters)
+            let has_quorum = !voters.is_empty() || (is_metadata_dir && self.is_founder(&config));
+            write_dir(dir, &meta, &records, has_quorum.then_some(voters))
                 .or_else(|error| invalid(format!("cannot format {}: {error}", dir.display())))?;
             let kind = match (is_metadata_dir, voters, own) {
                 (false, ..) => "data",
@@ -154,15 +155,20 @@ impl FormatArgs {
             let key = VoterKey { id: config.node_id, directory_id: random_uuid() };
             return Ok(vec![voters::voter(key, vec![endpoint])]);
         }
-        let is_dynamic =
-            config.is_controller && !config.has_static_voters && !config.may_be_single_node;
-        if is_dynamic && !self.no_initial_controllers {
+        if self.is_founder(config) && !config.has_several_controllers {
             return invalid(
                 "controller.quorum.voters is not set on this controller, so you must specify one of the following: --standalone, \
-                 --initial-controllers, or --no-initial-controllers.",
+                 --initial-controllers, or --no-initial-controllers. Alternatively, list all controllers in controller.quorum.bootstrap.servers.",
             );
         }
         Ok(Vec::new())
+    }
+
+    /// Whether the node may begin a dynamic quorum.
+    const fn is_founder(&self, config: &StorageConfig) -> bool {
+        let is_dynamic =
+            config.is_controller && !config.has_static_voters && !config.may_be_single_node;
+        is_dynamic && !self.no_initial_controllers
     }
 
     fn release(&self, config: &StorageConfig, has_voters: bool) -> Result<Release, CommandError> {
@@ -262,12 +268,13 @@ fn check_has_no_log(dir: &Path) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// `meta.properties` comes last, so a directory counts as formatted only when it is complete.
+/// `meta.properties` comes last, so a directory counts as formatted only when it is complete. An empty list of voters leaves them to
+/// `controller.quorum.bootstrap.servers`.
 fn write_dir(
     dir: &Path,
     meta: &MetaProperties,
     records: &[MetadataRecord],
-    voters: &[Voter],
+    voters: Option<&[Voter]>,
 ) -> io::Result<()> {
     let encode = |quorum: &[ControlRecord], records: &[MetadataRecord]| {
         bootstrap::snapshot_with(quorum, records, unix_ms()).map_err(io::Error::other)
@@ -277,9 +284,10 @@ fn write_dir(
     if log.exists() {
         fs::remove_dir_all(&log)?;
     }
-    if !voters.is_empty() {
+    if let Some(voters) = voters {
         fs::create_dir(&log)?;
-        let quorum = [ControlRecord::KraftVersion(1), ControlRecord::KraftVoters(voters.to_vec())];
+        let mut quorum = vec![ControlRecord::KraftVersion(1)];
+        quorum.extend((!voters.is_empty()).then(|| ControlRecord::KraftVoters(voters.to_vec())));
         replace_file(&log, &SnapshotId::BOOTSTRAP.file_name(), encode(&quorum, &[])?)?;
     }
     replace_file(dir, BOOTSTRAP_FILE, encode(&[], records)?)?;

@@ -1,0 +1,231 @@
+//! Tries the logins to other nodes regularly and on request, for `health`, the console, the metrics and `/readyz`.
+//!
+//! Shard 0 does that for a broker. A DescribeConfigs request that names only [`LATEST`] or [`FRESH`] gets the findings as settings.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use futures_lite::future::zip;
+use millrace_engine::io::Env;
+use millrace_engine::metadata::configs::ResourceKind;
+use millrace_engine::types::NodeId;
+
+use super::authorization::{Operation, Resource};
+use super::describe_configs::state;
+use super::{Broker, RequestContext, on_shard};
+use crate::cluster::connection::{HostPort, NodeErrorCause, broker_address};
+use crate::cluster::login_trial::{Answer, after_restart, try_logins};
+use crate::config::BrokerConfig;
+use crate::config::cluster::NodeSecurity;
+use crate::config::listeners::SecurityProtocol;
+use crate::protocol::messages::describe_configs::DescribeConfigsResponseResource;
+use crate::protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
+
+const LATEST: &str = "millrace.logins.latest";
+const FRESH: &str = "millrace.logins.fresh";
+
+/// The kinds of findings, which docs/reference/health-commands.md describes.
+const TRIED: &str = "tried";
+const REFUSED: &str = "refused";
+const UNKNOWN: &str = "unknown";
+const LOCKED_OUT: &str = "locked.out";
+const UNUSABLE_STORE: &str = "unusable.store";
+
+const INTERVAL_MS: u64 = 15_000;
+/// While the broker's own listener has only refused it, because its readiness depends on that.
+const LOCKED_OUT_INTERVAL_MS: u64 = 2_000;
+/// How many requests may have trials at a time.
+const REQUESTS_MAX: usize = 8;
+
+/// Kinds, with the nodes or listeners that they concern.
+type Findings = Vec<(&'static str, String)>;
+
+/// The trials of a thread.
+#[derive(Default)]
+pub(super) struct NodeLogins {
+    latest: RefCell<Findings>,
+    /// Whether the broker's own listener has ever accepted its password. `None` until it has answered.
+    was_admitted: Cell<Option<bool>>,
+    /// Each request with a trial holds a reference.
+    requests: Rc<()>,
+}
+
+fn is_secured(security: &NodeSecurity) -> bool {
+    security.protocol != SecurityProtocol::Plaintext
+}
+
+/// How the node connects to the configured controllers, and their addresses.
+pub(super) fn controllers(config: &BrokerConfig) -> Option<(&NodeSecurity, Vec<HostPort>)> {
+    if let Some(cluster) = &config.cluster {
+        return Some((&cluster.controller_security, cluster.controllers.clone()));
+    }
+    let own = config.controller.as_ref()?;
+    let voters = own.voters.iter().map(|(_, address)| address);
+    let voters = voters.filter(|it| !own.bootstrap_servers.contains(it));
+    Some((&own.security, voters.chain(&own.bootstrap_servers).cloned().collect()))
+}
+
+fn has_logins(config: &BrokerConfig) -> bool {
+    controllers(config).is_some_and(|(security, _)| is_secured(security))
+        || config.cluster.as_ref().is_some_and(|it| is_secured(&it.broker_security))
+}
+
+/// Begins the regular trials. When this returns, the readiness of the broker reflects whether it has a valid password.
+pub(crate) async fn watch<E: Env>(broker: &Rc<Broker<E>>) {
+    if broker.client.shard() != 0 || !has_logins(&broker.config) {
+        return;
+    }
+    if broker.config.cluster.as_ref().is_some_and(|it| it.broker_security.login.is_some()) {
+        try_brokers(broker, &[broker.node_id()]).await;
+    }
+    let (env, broker) = (broker.client.env(), Rc::clone(broker));
+    env.spawn(async move {
+        let env = broker.client.env();
+        while !broker.client.is_stopping() {
+            try_all(&broker).await;
+            let pause_ms = match broker.node_logins.was_admitted.get() {
+                Some(false) => LOCKED_OUT_INTERVAL_MS,
+                _ => INTERVAL_MS,
+            };
+            env.sleep_until(env.now().plus_ms(pause_ms)).await;
+        }
+    });
+}
+
+async fn try_all<E: Env>(broker: &Broker<E>) -> Findings {
+    let of_stores = load_stores(broker).await;
+    let ids: Vec<_> = {
+        let image = broker.image();
+        let brokers = image.cluster.brokers.values();
+        brokers.filter(|it| !it.fenced || it.id == broker.node_id()).map(|it| it.id).collect()
+    };
+    let (mut findings, more) = zip(try_brokers(broker, &ids), try_controllers(broker)).await;
+    findings.extend(more.into_iter().chain(of_stores));
+    let previous = broker.node_logins.latest.replace(findings.clone());
+    let refusals: Vec<_> = findings.iter().filter(|(kind, _)| *kind == REFUSED).collect();
+    broker.metrics.counters().set_refused_logins(refusals.len() as u64);
+    for (_, refusal) in refusals.into_iter().filter(|it| !previous.contains(it)) {
+        tracing::warn!(%refusal,
+            "a node refuses the configured credentials of this one: restart no node (docs/operate/rotation.md)");
+    }
+    findings
+}
+
+async fn try_brokers<E: Env>(broker: &Broker<E>, ids: &[NodeId]) -> Findings {
+    let cluster = broker.config.cluster.as_ref().filter(|it| is_secured(&it.broker_security));
+    let Some(cluster) = cluster else { return Findings::new() };
+    let (env, image) = (broker.client.env(), broker.image());
+    let known = ids.iter().filter_map(|id| Some((*id, broker_address(&image, cluster, *id).ok()?)));
+    let (ids, addresses): (Vec<_>, Vec<_>) = known.unzip();
+    let security = after_restart(env, &cluster.broker_security).await;
+    let answers = try_logins(env, &security, &addresses).await;
+    let was_admitted = &broker.node_logins.was_admitted;
+    match ids.iter().zip(&answers).find(|(id, _)| **id == broker.node_id()) {
+        Some((_, Answer::Accepted)) => was_admitted.set(Some(true)),
+        Some((_, Answer::Refused(NodeErrorCause::Authentication(_)))) => {
+            was_admitted.set(was_admitted.get().or(Some(false)));
+        }
+        _ => {}
+    }
+    // The only broker needs no login. One that was admitted stays ready, or a changed password would take all out of a load balancer.
+    let has_peers = image.cluster.brokers.len() > 1;
+    let is_locked_out = has_peers && was_admitted.get() == Some(false);
+    broker.metrics.counters().set_locked_out(is_locked_out);
+    if !has_peers {
+        return Findings::new();
+    }
+    let mut findings = judge(ids.iter().map(|id| format!("broker {id}")).collect(), &answers);
+    findings.extend(is_locked_out.then_some((LOCKED_OUT, security.listener)));
+    findings
+}
+
+async fn try_controllers<E: Env>(broker: &Broker<E>) -> Findings {
+    let secured = controllers(&broker.config).filter(|(security, _)| is_secured(security));
+    let Some((security, addresses)) = secured else { return Findings::new() };
+    let env = broker.client.env();
+    let answers = try_logins(env, &after_restart(env, security).await, &addresses).await;
+    judge(addresses.iter().map(|it| format!("controller {it}")).collect(), &answers)
+}
+
+/// A silent node is no finding if another one has accepted the same credentials, because it may be switched off.
+fn judge(nodes: Vec<String>, answers: &[Answer]) -> Findings {
+    let is_accepted = answers.contains(&Answer::Accepted);
+    let findings = nodes.into_iter().zip(answers).filter_map(|(node, answer)| match answer {
+        Answer::Refused(cause) => Some((REFUSED, format!("{node}: {cause}"))),
+        Answer::TimedOut if !is_accepted => Some((UNKNOWN, format!("{node} does not answer"))),
+        _ => None,
+    });
+    findings.collect()
+}
+
+/// A trial just after a change of the files must use the new certificates.
+async fn load_stores<E: Env>(broker: &Broker<E>) -> Findings {
+    // The broker of the process looks after them.
+    if broker.controller.is_some() && broker.config.has_broker() {
+        return Findings::new();
+    }
+    let (config, current) = (Arc::clone(&broker.config), broker.current_config());
+    match broker.client.env().run_blocking(move || config.tls.refresh_and_check(&current.tls)).await
+    {
+        Ok(listeners) => listeners.into_iter().map(|name| (UNUSABLE_STORE, name)).collect(),
+        Err(error) => vec![(UNKNOWN, error.to_string())],
+    }
+}
+
+async fn findings<E: Env>(broker: Rc<Broker<E>>, is_fresh: bool) -> Findings {
+    if !is_fresh {
+        return broker.node_logins.latest.borrow().clone();
+    }
+    if Rc::strong_count(&broker.node_logins.requests) > REQUESTS_MAX {
+        return vec![(UNKNOWN, "too many checks run at once".to_owned())];
+    }
+    let _request = Rc::clone(&broker.node_logins.requests);
+    Box::pin(try_all(&broker)).await
+}
+
+/// Answers a request for the findings. Describe on the cluster suffices, as for the rest of `health --restart`.
+pub(super) async fn describe<E: Env>(
+    broker: &Rc<Broker<E>>,
+    context: &RequestContext,
+    request: &DescribeConfigsRequest,
+) -> Option<DescribeConfigsResponse> {
+    let [resource] = &request.resources[..] else { return None };
+    let [key] = resource.configuration_keys.as_deref()? else { return None };
+    let is_asked = ResourceKind(resource.resource_type) == ResourceKind::BROKER
+        && resource.resource_name.as_str().parse() == Ok(broker.node_id())
+        && [LATEST, FRESH].contains(&key.as_str());
+    if !is_asked || !broker.is_authorized(context, Operation::Describe, Resource::Cluster) {
+        return None;
+    }
+    let (is_fresh, mut configs) = (key.as_str() == FRESH, Vec::new());
+    if has_logins(&broker.config) {
+        let found = on_shard(broker, 0, move |first| findings(first, is_fresh)).await;
+        configs.push(state(TRIED, true.to_string()));
+        configs.extend(found.into_iter().map(|(kind, subject)| state(kind, subject)));
+    }
+    let result = DescribeConfigsResponseResource {
+        error_code: 0,
+        error_message: None,
+        resource_type: resource.resource_type,
+        resource_name: resource.resource_name.clone(),
+        configs,
+    };
+    Some(DescribeConfigsResponse { results: vec![result], ..DescribeConfigsResponse::default() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn silence_is_unknown_unless_another_node_accepts() {
+        let kinds = |answers: [Answer; 2]| -> Vec<_> {
+            judge(vec![String::new(); 2], &answers).into_iter().map(|it| it.0).collect()
+        };
+        assert!(kinds([Answer::TimedOut, Answer::Accepted]).is_empty());
+        assert_eq!(kinds([Answer::TimedOut, Answer::Absent]), [UNKNOWN]);
+        let refused = Answer::Refused(NodeErrorCause::Tls(String::new()));
+        assert_eq!(kinds([refused, Answer::Accepted]), [REFUSED]);
+    }
+}

@@ -1,0 +1,101 @@
+//! Whether nodes can open new connections to each other. Each node of millrace tries that, and describes its findings like settings.
+
+use millrace_client::blocking_client::BlockingClient;
+use millrace_client::cluster::Cluster;
+use millrace_client::request_error::RequestError;
+use millrace_formats::types::NodeId;
+use millrace_protocol::ErrorCode;
+
+use crate::configs::{self, ConfigEntries, ConfigKind, config_value};
+use crate::findings::{Report, Severity};
+use crate::quorum::Quorum;
+use crate::survey::{Responses, Survey, in_parallel};
+
+pub const LOGINS: &str = "logins";
+
+/// What the findings are for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    /// The console asks often, so it gets those of the last regular trial.
+    Console,
+    Health,
+    Restart(NodeId),
+}
+
+/// Returns whether any broker has tried logins.
+pub fn check(survey: &mut Survey<'_>, purpose: Purpose, report: &mut Report) -> bool {
+    let mut responses = survey.ask_each(|id, client| describe(client, id, purpose));
+    // Other checks report these.
+    responses.retain(|id, _| survey.is_reachable(*id));
+    judge(&responses, purpose, report)
+}
+
+/// Like [`check`], for a client of the controllers.
+pub fn check_controllers(
+    cluster: &Cluster,
+    quorum: &Quorum,
+    purpose: Purpose,
+    report: &mut Report,
+) -> bool {
+    let nodes = quorum.cluster.addresses.iter();
+    let mut calls: Vec<_> = nodes
+        .map(|(id, address)| (*id, address, Cluster::new(cluster.settings().clone()), Ok(vec![])))
+        .collect();
+    in_parallel(&mut calls, &|(id, address, connection, response)| match connection
+        .with_broker(address, |client| describe(client, *id, purpose))
+    {
+        Err(error) if error.is_connection_error() => {}
+        result => *response = result.map_err(|error| format!("controller {id}: {error}")),
+    });
+    judge(&calls.into_iter().map(|(id, .., response)| (id, response)).collect(), purpose, report)
+}
+
+fn describe(
+    client: &mut BlockingClient,
+    id: NodeId,
+    purpose: Purpose,
+) -> Result<ConfigEntries, RequestError> {
+    let key = match purpose {
+        Purpose::Console => "millrace.logins.latest",
+        Purpose::Health | Purpose::Restart(_) => "millrace.logins.fresh",
+    };
+    match configs::describe(client, ConfigKind::Broker, &[id.to_string()], Some(&[key]), false) {
+        // A node without trials asks for a further permission. Without Describe, the check of the quorum fails.
+        Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => Ok(Vec::new()),
+        found => Ok(found?.pop().unwrap_or_default().1),
+    }
+}
+
+fn judge(responses: &Responses<ConfigEntries>, purpose: Purpose, report: &mut Report) -> bool {
+    // A restart moves leaders, so all nodes need new connections. But a node that has never had one can only gain.
+    let is_remedy = responses.iter().any(|(id, response)| {
+        purpose == Purpose::Restart(*id)
+            && response.as_ref().is_ok_and(|it| config_value(it, "locked.out").is_some())
+    });
+    let severity = |is_error| if is_error { Severity::Error } else { Severity::Warning };
+    for (id, response) in responses {
+        for entry in report.or_fail(LOGINS, response.as_ref()).into_iter().flatten() {
+            let subject = entry.value.as_deref().unwrap_or_default();
+            match entry.name.as_str() {
+                "refused" => {
+                    let message =
+                        "nodes cannot log in to each other with their configured credentials";
+                    report
+                        .add(severity(!is_remedy), LOGINS, message)
+                        .item(format!("node {id} to {subject}"))
+                        .remedy("correct the password or the certificates in their files, which needs no restart (docs/operate/rotation.md)");
+                }
+                "unusable.store" => {
+                    let message = "nodes would not start with the certificates in their files";
+                    report
+                        .add(severity(purpose == Purpose::Restart(*id)), LOGINS, message)
+                        .item(format!("node {id}: listener {subject}"))
+                        .remedy("correct the key store or the trust store, as the log of the node explains");
+                }
+                "unknown" => report.fail(LOGINS, format!("node {id}: {subject}")),
+                _ => {}
+            }
+        }
+    }
+    responses.values().flatten().any(|it| config_value(it, "tried").is_some())
+}

@@ -13,6 +13,7 @@ import re
 import shutil
 import signal
 import socket
+import ssl
 import subprocess
 from pathlib import Path
 
@@ -138,6 +139,11 @@ class Pod:
     def get(self, port: int, path: str) -> tuple[int, str]:
         """Returns the status and the body of a response to another machine."""
         with contextlib.closing(http.client.HTTPConnection(self.address, port, timeout=20)) as connection:
+            if self.container["livenessProbe"].get("httpGet", {}).get("scheme") == "HTTPS":
+                # The kubelet does not verify certificates.
+                tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+                tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
+                connection.sock = tls.wrap_socket(socket.create_connection((self.address, port), 20))
             connection.request("GET", path)
             response = connection.getresponse()
             return response.status, response.read().decode()

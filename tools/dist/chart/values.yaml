@@ -172,6 +172,8 @@ tls:
     enabled: false
     # {name: NAME, kind: ClusterIssuer}, for example. By default, the release gets an authority of its own.
     issuerRef: {}
+    # A Secret whose ca.crt has the authorities that the nodes trust, such as an old and a new one. The default is that of the issuer.
+    trustSecret: ""
     # Such as 2160h. The defaults are those of cert-manager.
     duration: ""
     renewBefore: ""
@@ -198,6 +200,8 @@ provisioning:
 metrics:
   # Serves /metrics to other pods, and sets the prometheus.io annotations.
   enabled: true
+  # A Secret with the username and the password that /metrics requires. With cert-manager, the port then uses TLS. The monitors follow.
+  loginSecret: ""
   podMonitor:
     # Needs the Prometheus Operator.
     enabled: false

@@ -1,5 +1,6 @@
 """The Helm chart with three brokers and three controllers: rolling updates, and a cluster with all means of security."""
 
+import base64
 import contextlib
 import json
 import re
@@ -21,7 +22,9 @@ from load_balancers import expose
 from pods import Pod, sandbox
 
 from . import confluent
+from .applications import Numbers, expect_numbers
 from .chart import NEEDS, OPTIONS
+from .manual import blocks_of
 from .secured import jaas
 
 # Without a pause between pods, only the probes and the hooks protect the replicas.
@@ -209,11 +212,12 @@ def issue_certificates(release: Release, authority: Authority) -> str:
              "-addext", f"extendedKeyUsage={','.join(usages)}", "-keyout", identity.key, "-out", identity.certificate])
         expect(spec["additionalOutputFormats"] == [{"type": "CombinedPEM"}], f"there would be no tls-combined.pem: {spec}")
         release.set_secret(spec["secretName"], {"tls-combined.pem": f"{identity.key.read_text()}\n{identity.certificate.read_text()}",
+                                                "tls.key": identity.key.read_text(), "tls.crt": identity.certificate.read_text(),
                                                 "ca.crt": authority.certificate.read_text()})
     return Identity(authority.key.parent, NAME).certificate.read_text()
 
 
-@check("chart: the manual's secured cluster has its certificates, users, ACLs and monitors", needs=(*NEEDS, "custom-resources", "venv"),
+@check("chart: the manual's secured cluster has its certificates, users, ACLs and monitors, and rotates its credentials", needs=(*NEEDS, "custom-resources", "venv"),
        seconds=900, long=True, **OPTIONS)
 def secured_cluster(context: Context) -> None:
     from confluent_kafka import Consumer, TopicPartition
@@ -224,6 +228,7 @@ def secured_cluster(context: Context) -> None:
         file.write_text(re.findall(r"```yaml\n(.*?)```", manual, re.DOTALL)[0])
         release.set_secret("admin", {"password": "admin-secret"})
         release.set_secret("alice", {"password": "alice-secret"})
+        release.set_secret("metrics", {"username": "prometheus", "password": "metrics-secret"})
         release.set_secret("odd", {"key": ODD_PASSWORD})
         hosts = ",".join(f"10.9.0.{220 + index}" for index in range(3))
         flags = (f"--values={file}", NO_PAUSE, f"--set=externalAccess.domain=,externalAccess.addresses={{{hosts}}}")
@@ -241,6 +246,7 @@ def secured_cluster(context: Context) -> None:
         expect(produce(login("alice", "alice-secret"), addresses) == [None], "alice cannot write")
         odd = {"users": [{"name": ODD_USER, "passwordSecret": {"name": "odd", "key": "key"}}],
                "acls": [{"principal": f"User:{ODD_USER}", "operations": ["Read"], "resource": {"type": "topic", "name": "ord", "patternType": "prefixed"}},
+                        {"principal": f"User:{ODD_USER}", "operations": ["Read"], "resource": {"type": "group", "name": "unused"}},
                         {"principal": "User:alice", "type": "deny", "operations": ["Alter"], "resource": {"type": "cluster"}}]}
         release.apply(*flags, *(f"--set-json=provisioning.{key}={json.dumps(it)}" for key, it in odd.items()))
         reader = Consumer({**login(ODD_USER, ODD_PASSWORD), "group.id": "unused", "enable.auto.commit": False, **confluent.QUIET})
@@ -251,11 +257,52 @@ def secured_cluster(context: Context) -> None:
         visible = json.dumps([plane.objects("secure", "configmaps"), plane.objects("secure", "pods"), release.job_log()])
         expect("w=ord" not in visible and "alice-secret" not in visible, "a password has left its Secret")
         expect_renewal(release, authority, addresses[0])
+        successor, both = Authority(context.work / "successor"), context.work / "both.pem"
+        both.write_text(authority.certificate.read_text() + successor.certificate.read_text())
+        release.set_secret("trust", {"ca.crt": both.read_text()})
+        flags = (*flags, "--set=tls.certManager.trustSecret=trust")
         # The hooks of the pods have to log in, and the Job finds everything in place.
         release.apply(*flags, restart(1))
         release.wait_until_ready()
         expect(produce(login("alice", "alice-secret"), addresses) == [None], "alice cannot write after the update")
+        release.tool("acls", "--add", "--allow-principal=User:alice", "--operation=All", "--topic=numbers", "--group=numbers-verify")
+        confluent.QUIET.update(login("alice", "alice-secret") | {"ssl.ca.location": str(both)})
+        context.broker = release
+        numbers = Numbers(context, "numbers", 3)
+        rotate(release, successor)
+        expect_numbers(context, numbers)
+        expect_monitors(release)
         release.apply(*flags, restart(1), "--set=metrics.serviceMonitor.enabled=false,metrics.podMonitor.enabled=true")
+
+
+def rotate(release: Release, successor: Authority) -> None:
+    """Replaces the password and the authority as the manual says, while a broker and a controller are down."""
+    kubelet, down = release.kubelet, [release.pod(2), release.pod("controller-2")]
+    running = [release.pod(name) for name in (0, 1, "controller-0", "controller-1")]
+
+    def update_volumes() -> None:
+        for pod in running:
+            pod.update_volumes()
+
+    def reloads() -> list[int]:
+        return [pod.log.read_text().count("reloaded the TLS certificates") for pod in running]
+
+    kubelet.held.update(pod.name for pod in down)
+    kubelet.until(lambda: not any(pod.is_running() for pod in down), "the pods still run")
+    release.set_secret("admin", {"password": "new-secret", "previous": "admin-secret"})
+    update_volumes()
+    # The names of these pods have no search domain.
+    script = blocks_of("reference/chart", "Rotation")[0].replace(f"{NAME}:9092", release.bootstrap)
+    expect(running[0].launch(running[0].container, ["bash", "-ec", script]).wait() == 0, running[0].failure("the password is not changed"))
+    before = reloads()
+    issue_certificates(release, successor)
+    update_volumes()
+    kubelet.until(lambda: all(new > old for new, old in zip(reloads(), before, strict=True)), "the new certificates are not loaded")
+    release.set_secret("trust", {"ca.crt": successor.certificate.read_text()})
+    update_volumes()
+    kubelet.held.clear()
+    kubelet.until(lambda: all(pod.passes("readinessProbe") for pod in down), "the pods do not return")
+    release.tool("health", "--restart=0", "--wait=200")
 
 
 def produce(login: dict[str, str], addresses: list[tuple[str, int]]) -> list[object]:
@@ -280,6 +327,22 @@ def expect_monitors(release: Release) -> None:
              for service in services if monitor["spec"]["selector"]["matchLabels"].items() <= service["metadata"]["labels"].items()
              for port in service["spec"]["ports"] if port["name"] == monitor["spec"]["endpoints"][0]["port"]]
     expect(ports == [(NAME, 9644), (f"{NAME}-controller", 9644)], f"Prometheus would read {ports}")
+    for name, monitor in release.plane.objects(release.namespace, "servicemonitors", group).items():
+        pod = release.kubelet.pods[release.namespace, f"{name}-0"]
+        expect(pod.get(9644, "/metrics")[0] == 401, f"the metrics of {pod.name} need no login")
+        release.kubelet.until(lambda pod=pod, monitor=monitor: " 200 " in scrape(pod, *monitor["spec"]["endpoints"]), f"{name} is not scraped")
+
+
+def scrape(pod: Pod, endpoint: dict) -> str:
+    """Connects as Prometheus would for the endpoint of a monitor. Returns the status line."""
+    def secret(selector: dict) -> bytes:
+        return pod.files({"secret": selector})[selector["key"]]
+
+    tls, login = endpoint["tlsConfig"], base64.b64encode(b":".join(secret(endpoint["basicAuth"][key]) for key in ("username", "password")))
+    trust = ssl.create_default_context(cadata=secret(tls["ca"]["secret"]).decode())
+    with trust.wrap_socket(socket.create_connection((pod.address, 9644), 60), server_hostname=tls["serverName"]) as connection:
+        connection.sendall(b"GET /metrics HTTP/1.1\r\nHost: pod\r\nAuthorization: Basic " + login + b"\r\n\r\n")
+        return connection.makefile().readline()
 
 
 def expect_renewal(release: Release, authority: Authority, address: tuple[str, int]) -> None:

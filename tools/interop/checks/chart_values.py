@@ -32,6 +32,9 @@ BAD_VALUES = {
     "--set=metrics.enabled=false,metrics.podMonitor.enabled=true": "needs metrics.enabled",
     "--set=metrics.podMonitor.enabled=true,metrics.serviceMonitor.enabled=true": "enable either",
     "--set=metrics.prometheusRule.enabled=true,metrics.prometheusRule.disabled={Down}": "there is no alert Down",
+    "--set=metrics.enabled=false,metrics.loginSecret=a": "needs metrics.enabled",
+    "--set=metrics.loginSecret=a,broker.settings.millrace\\.admin\\.users=a:b": "cannot contain millrace.admin.users",
+    "--set=tls.certManager.trustSecret=a": "needs tls.certManager.enabled",
     "--set=tls.certManager.enabled=true": "needs a listener with TLS",
     "--set=controller.replicas=3,controller.podDisruptionBudget.maxUnavailable=2": "must leave a majority",
     "--set=broker.env[0].name=KAFKA_NUM_PARTITIONS,broker.env[0].value=a": "put the setting into broker.settings",
@@ -92,6 +95,18 @@ def values(context: Context) -> None:
     version = run([context.target.binary, "--version"])[0].split()[1]
     expect(f'image: "millrace:{version}"' in text, f"the appVersion of the chart is not {version}")
     expect_least_privilege(context)
+    expect_metrics_login(context)
+
+
+def expect_metrics_login(context: Context) -> None:
+    """Only the value changes scrapes and probes. Without its provider, a reference would be the password."""
+    secured = (CLUSTER, "--set=broker.securityProtocol=SSL,tls.certManager.enabled=true,metrics.podMonitor.enabled=true",
+               "--set=broker.settings.config\\.providers=env")
+    signs = ("millrace.admin.users=", "millrace.admin.tls=true", "scheme: HTTPS", "basicAuth:", "tlsConfig:", "config.providers=env,metrics\n")
+    for flags in ([], ["--set=metrics.loginSecret=login"]):
+        text, _ = helm(context.work, "template", "demo", CHART, IMAGE, *secured, *flags)
+        found = tuple(sign for sign in signs if sign in text)
+        expect(found == (signs if flags else ()), f"with {flags}, the chart has {found}")
 
 
 def expect_least_privilege(context: Context) -> None:

@@ -89,6 +89,11 @@ kafka
 {{ if and (first .).Values.metrics.enabled (eq (include "millrace.kind" .) "millrace") }}true{{ end }}
 {{- end }}
 
+{{/* The Secret whose ca.crt verifies the certificates of a role. */}}
+{{- define "millrace.trustSecret" -}}
+{{ (first .).Values.tls.certManager.trustSecret | default (print (include "millrace.name" .) "-tls") }}
+{{- end }}
+
 {{/* Both kinds of controllers use this id, so that one can continue with the volumes of the other. */}}
 {{- define "millrace.clusterId" -}}
 {{- $derived := include "millrace.name" (list . "controller") | printf "%s/%s" .Release.Namespace | sha256sum | trunc 21 | printf "%sA" -}}

@@ -49,7 +49,22 @@ imagePullSecrets: {{ toJson . }}
 {{- end }}
 {{- if include "millrace.hasCertificate" . }}
 - name: tls
+  {{- with (first .).Values.tls.certManager.trustSecret }}
+  {{- /* The paths stay the same, because the hooks of pods that have not been replaced yet read the new client.properties. */}}
+  projected:
+    defaultMode: 0440
+    sources:
+      - secret:
+          name: {{ include "millrace.name" $ }}-tls
+          items: [{key: tls-combined.pem, path: tls-combined.pem}, {key: tls.crt, path: tls.crt}, {key: tls.key, path: tls.key}]
+      - secret: {name: {{ quote . }}, items: [{key: ca.crt, path: ca.crt}]}
+  {{- else }}
   secret: {secretName: {{ include "millrace.name" . }}-tls, defaultMode: 0440}
+  {{- end }}
+{{- end }}
+{{- if include "millrace.hasMetricsLogin" . }}
+- name: metrics-login
+  secret: {secretName: {{ quote (first .).Values.metrics.loginSecret }}, defaultMode: 0440}
 {{- end }}
 {{- range $values.extraVolumes }}
 - {{ toJson . }}
@@ -117,6 +132,9 @@ volumeMounts:
 resources: {{ $values.resources | default dict | toJson }}
 {{ include "millrace.container" . }}
   - {name: data, mountPath: /var/lib/kafka/data}
+  {{- if include "millrace.hasMetricsLogin" . }}
+  - {name: metrics-login, mountPath: /etc/kafka/metrics, readOnly: true}
+  {{- end }}
   {{- if $values.walStorage }}
   - {name: wal, mountPath: /var/lib/kafka/wal}
   {{- end }}

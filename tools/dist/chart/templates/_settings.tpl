@@ -12,6 +12,13 @@
   {{- end -}}
   {{- if not (kindIs "invalid" $value) }}{{ $_ := set $settings $key $value }}{{ end -}}
 {{- end -}}
+{{- /* The providers that the chart depends on stay if the user has a list of providers. */ -}}
+{{- range $name := list "pod" "metrics" -}}
+  {{- if hasKey $.fixed (printf "config.providers.%s.class" $name) -}}
+    {{- $providers := get $settings "config.providers" | default (get $.defaults "config.providers") -}}
+    {{- $_ := set $settings "config.providers" (list $providers $name | compact | join ",") -}}
+  {{- end -}}
+{{- end -}}
 {{- range $key, $value := $settings }}
 {{- /* Without toJson, large numbers get an exponent. */}}
 {{ $key }}={{ if kindIs "string" $value }}{{ replace "\\" "\\\\" $value }}{{ else }}{{ toJson $value }}{{ end }}
@@ -52,6 +59,9 @@ ssl.truststore.type: PEM
 ssl.truststore.location: /etc/kafka/tls/ca.crt
 {{- /* Otherwise a node would keep its certificate until it expires, once a name has been removed from the values. */}}
 ssl.allow.san.changes: true
+{{- if include "millrace.hasMetricsLogin" . }}
+millrace.admin.tls: true
+{{- end }}
 {{- if and (eq (last .) "controller") (eq (include "millrace.protocol" (first .).Values.controller) "SSL") }}
 ssl.client.auth: required
 {{- end }}
@@ -77,6 +87,15 @@ ssl.client.auth: required
 {{- define "millrace.admin" -}}
 millrace.admin.listener: 0.0.0.0:9644
 millrace.admin.remote.access: {{ ternary "all" "probes" .Values.metrics.enabled }}
+{{- if .Values.metrics.loginSecret }}
+config.providers.metrics.class: org.apache.kafka.common.config.provider.DirectoryConfigProvider
+millrace.admin.users: ${metrics:/etc/kafka/metrics:username}:${metrics:/etc/kafka/metrics:password}
+{{- end }}
+{{- end }}
+
+{{/* Whether the metrics of a role need the login of metrics.loginSecret: "true" or empty. */}}
+{{- define "millrace.hasMetricsLogin" -}}
+{{ if (first .).Values.metrics.loginSecret }}{{ include "millrace.hasMetrics" . }}{{ end }}
 {{- end }}
 
 {{/* The files of the brokers' ConfigMap. The command line adds the node id and the advertised listeners of each pod. */}}
@@ -108,15 +127,12 @@ millrace.admin.remote.access: {{ ternary "all" "probes" .Values.metrics.enabled 
 {{- else -}}
   {{- $_ := set $fixed "process.roles" "broker,controller" -}}
 {{- end -}}
-{{- $user := deepCopy (.Values.broker.settings | default dict) -}}
-{{- /* The command line reads the values of each pod from files, also if the user has a list of providers. */ -}}
+{{- /* The command line reads the values of each pod from files. */ -}}
 {{- if or $external (include "millrace.lookup" .) -}}
   {{- $_ := set $fixed "config.providers.pod.class" "org.apache.kafka.common.config.provider.DirectoryConfigProvider" -}}
-  {{- $providers := get $user "config.providers" | default (get $defaults "config.providers") -}}
-  {{- $_ = set $user "config.providers" (list $providers "pod" | compact | join ",") -}}
 {{- end -}}
 server.properties: |
-  {{- include "millrace.properties" (dict "path" "broker.settings" "fixed" $fixed "defaults" $defaults "user" $user) | trim | nindent 2 }}
+  {{- include "millrace.properties" (dict "path" "broker.settings" "fixed" $fixed "defaults" $defaults "user" .Values.broker.settings) | trim | nindent 2 }}
 {{- if $external }}
 {{- range $index := until (int .Values.broker.replicas) }}
 {{- $pod := printf "%s-%d" (include "millrace.name" (list $ "broker")) $index }}
@@ -182,7 +198,8 @@ log4j2.properties: |
 {{- if contains "${" $tls -}}
   {{- fail (printf "%s.settings: millrace.admin.tls must be true or false, because the probes depend on it" (last .)) -}}
 {{- end -}}
-{{ ternary "https" "http" (eq $tls "true") }}
+{{- $isDefault := and (ne $tls "false") (include "millrace.hasMetricsLogin" .) (((first .).Values.tls).certManager).enabled -}}
+{{ if or (eq $tls "true") $isDefault }}https{{ else }}http{{ end }}
 {{- end }}
 
 {{/*

@@ -16,7 +16,16 @@ spec:
   {{ eq $kind "PodMonitor" | ternary "podMetricsEndpoints" "endpoints" }}:
     - port: admin
       scheme: {{ include "millrace.adminScheme" $context }}
-      {{- with $monitor.endpoint }}
+      {{- $endpoint := dict }}
+      {{- with $.Values.metrics.loginSecret }}
+      {{- $_ := set $endpoint "basicAuth" (dict "username" (dict "name" . "key" "username") "password" (dict "name" . "key" "password")) }}
+      {{- if and (include "millrace.hasCertificate" $context) (eq (include "millrace.adminScheme" $context) "https") }}
+      {{- $authority := dict "secret" (dict "name" (include "millrace.trustSecret" $context) "key" "ca.crt") }}
+      {{- $_ = set $endpoint "tlsConfig" (dict "ca" $authority "serverName" (include "millrace.domain" $context)) }}
+      {{- end }}
+      {{- end }}
+      {{- range $field, $value := $monitor.endpoint }}{{ $_ := set $endpoint $field $value }}{{ end }}
+      {{- with $endpoint }}
       {{- toYaml . | nindent 6 }}
       {{- end }}
 {{- end }}

@@ -38,6 +38,12 @@
 {{- if and ((.Values.tls).certManager).enabled (not (include "millrace.hasCertificate" (list . "broker"))) -}}
   {{- fail "tls.certManager.enabled needs a listener with TLS: set broker.securityProtocol to SSL or SASL_SSL" -}}
 {{- end -}}
+{{- if and .Values.metrics.loginSecret (not .Values.metrics.enabled) -}}
+  {{- fail "metrics.loginSecret needs metrics.enabled" -}}
+{{- end -}}
+{{- if and ((.Values.tls).certManager).trustSecret (not .Values.tls.certManager.enabled) -}}
+  {{- fail "tls.certManager.trustSecret needs tls.certManager.enabled" -}}
+{{- end -}}
 {{- if and (include "millrace.rackSource" .) (get (.Values.broker.settings | default dict) "broker.rack") -}}
   {{- fail "broker.settings cannot contain broker.rack, because rackAwareness.enabled sets it for each broker" -}}
 {{- end -}}

@@ -235,6 +235,9 @@ pub const ELECTION_REPORTS_WAIT_MS: u64 = 5_000;
 /// How long the response to a client waits until this broker has applied a change by the controllers. Milliseconds.
 pub const METADATA_WAIT_MS: u64 = 2_000;
 
+/// How long a change of `cordoned.log.dirs` waits until the controllers act on it. It is half of the time that clients wait. Milliseconds.
+pub const CORDON_WAIT_MS: u64 = 15_000;
+
 /// How often to check that. Milliseconds.
 pub const METADATA_CHECK_INTERVAL_MS: u64 = 5;
 

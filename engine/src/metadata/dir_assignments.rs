@@ -15,6 +15,7 @@ use super::configs::ResourceKind;
 use super::delta::{MetadataDelta, MetadataUpdate, PartitionOfTopic, TopicChange};
 use super::image::MetadataImage;
 use super::placement::LogDirs;
+use super::preferred_dirs::{PreferLogDir, PreferredDirs};
 use super::record::LEVEL_DIRECTORIES;
 use super::support;
 use super::topics::{DIRECTORY_LOST, NO_LEADER, PartitionImage};
@@ -27,8 +28,7 @@ pub struct DirAssignments {
     log_dirs: LogDirs,
     has_store: bool,
     unrecorded: BTreeMap<TopicPartition, Assignment>,
-    /// Directories that were chosen for replicas which this broker does not have yet.
-    preferred: BTreeMap<TopicPartition, Uuid>,
+    preferred: PreferredDirs,
     /// The directories that replicas move to as soon as the metadata name them.
     moving: BTreeMap<TopicPartition, Uuid>,
     /// Replicas that were lost before the start, until the broker is registered. The first metadata may be too old to have them.
@@ -121,12 +121,9 @@ impl DirAssignments {
         self.moving.insert(at, log_dir);
     }
 
-    /// Remembers the directory for a replica that this broker will have. Partitions that do not exist, or that it has, are ignored.
-    pub fn prefer(&mut self, at: TopicPartition, log_dir: Uuid) {
-        let partition = self.published.topics.partition(at);
-        if partition.is_some_and(|partition| !partition.replicas.contains(&self.node_id)) {
-            self.preferred.insert(at, log_dir);
-        }
+    /// Remembers the directory for replicas that this broker may get.
+    pub fn prefer(&mut self, choice: &PreferLogDir) {
+        self.preferred.insert(&self.published, self.node_id, choice);
     }
 
     /// Takes replicas out of the in-sync replicas and of elections, or lets them return. `image` is that of the last update.
@@ -171,7 +168,7 @@ impl DirAssignments {
             let partition = image.topics.partition(*at);
             partition.is_some_and(|partition| partition.replicas.contains(&node_id))
         };
-        self.preferred.retain(|at, _| image.topics.partition(*at).is_some());
+        self.preferred.remove_placed(&delta, node_id);
         self.moving.retain(|at, _| has_replica(at));
         self.unrecorded.retain(|at, _| has_replica(at));
         self.spread(&image, &unplaced, online);
@@ -244,7 +241,8 @@ impl DirAssignments {
             None if !needs_choice || self.log_dirs.contains(recorded) => return Some(recorded),
             Some((_, None)) | None => {}
         }
-        let preferred = self.preferred.remove(&at).filter(|dir| online.contains(dir));
+        let preferred =
+            self.preferred.get(&of.topic.name, at.partition).filter(|dir| online.contains(dir));
         if preferred.is_none() {
             unplaced.push(of);
         }

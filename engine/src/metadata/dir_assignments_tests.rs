@@ -121,9 +121,8 @@ fn a_directory_can_be_chosen_before_there_is_a_replica() {
         fold(&MetadataImage::default(), topic().into_iter().chain((0..3).map(elsewhere)).collect());
     let mut assignments =
         DirAssignments::new(1, log_dirs(), &first.image, &BTreeMap::new(), &cordoned(&[]));
-    (0..3).for_each(|index| assignments.prefer(at(index), DIRS[1]));
-    assignments.prefer(at(9), DIRS[1]);
-    assert_eq!(assignments.preferred.len(), 3, "there is no partition 9");
+    let choice = PreferLogDir { topic: "t".into(), partitions: vec![0, 1, 2, 9], log_dir: DIRS[1] };
+    assignments.prefer(&choice);
     let arrive = |index| created(index, DIRECTORY_UNASSIGNED, &[2]);
     let second = fold(&first.image, vec![arrive(0), arrive(1)]);
     let published = assignments.apply(second.clone(), &DIRS);
@@ -133,7 +132,8 @@ fn a_directory_can_be_chosen_before_there_is_a_replica() {
     // The directory has failed since.
     let third = fold(&second.image, vec![arrive(2)]);
     assert_eq!(dir(&assignments.apply(third, &DIRS[..1]).image, 2), Some(DIRS[0]));
-    assert!(assignments.preferred.is_empty());
+    let left = [0, 1, 2, 9].map(|index| assignments.preferred.get(&choice.topic, index));
+    assert_eq!(left, [None, None, None, Some(DIRS[1])]);
 }
 
 #[test]

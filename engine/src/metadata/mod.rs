@@ -31,6 +31,7 @@ pub mod observer;
 pub mod owners;
 pub mod persistent_map;
 pub mod placement;
+pub mod preferred_dirs;
 pub mod publisher;
 pub mod quorum_state;
 pub mod quota_kind;

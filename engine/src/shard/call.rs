@@ -35,6 +35,7 @@ use crate::metadata::delta::MetadataUpdate;
 use crate::metadata::dir_assignments::Replicas;
 use crate::metadata::log_summary::LogReport;
 use crate::metadata::observer::CommittedMetadata;
+use crate::metadata::preferred_dirs::PreferLogDir;
 use crate::partition::AppendError;
 pub use crate::partition::epochs::EpochEnd;
 pub use crate::partition::producers::TransactionalWrite;
@@ -297,10 +298,6 @@ pub struct RecoveryResult {
 /// Returns the log directories of this broker's replicas that the metadata of the cluster do not name yet.
 #[derive(Debug)]
 pub struct GetLogDirAssignments;
-
-/// Chooses the log directory of a replica that the broker does not have yet.
-#[derive(Debug)]
-pub struct PreferLogDir(pub AssignLogDir);
 
 /// Takes replicas out of service as far as other brokers have in-sync replicas, or lets them return. They keep their records.
 #[derive(Debug, Clone, Copy)]

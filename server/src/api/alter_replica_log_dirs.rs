@@ -10,9 +10,8 @@ use std::sync::Arc;
 use millrace_engine::codec::Str;
 use millrace_engine::io::Env;
 use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::controller::call::AssignLogDir;
+use millrace_engine::metadata::preferred_dirs::PreferLogDir;
 use millrace_engine::rpc::{CONTROLLER_SHARD, PendingReply};
-use millrace_engine::shard::call::PreferLogDir;
 use millrace_engine::shard::log_dir_moves::MovePartition;
 use millrace_engine::types::TopicPartition;
 
@@ -22,7 +21,8 @@ use super::{Broker, RequestContext};
 use crate::error_mapping::ToErrorCode;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::alter_replica_log_dirs::{
-    AlterReplicaLogDirsResponsePartition, AlterReplicaLogDirsResponseTopic,
+    AlterReplicaLogDirsRequestTopic, AlterReplicaLogDirsResponsePartition,
+    AlterReplicaLogDirsResponseTopic,
 };
 use crate::protocol::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse};
 
@@ -31,17 +31,19 @@ pub(super) async fn handle<E: Env>(
     context: &RequestContext,
     request: AlterReplicaLogDirsRequest,
 ) -> AlterReplicaLogDirsResponse {
-    let image = broker.image();
     let mut moves = Vec::new();
     for dir in request.dirs {
         let target = broker
             .authorize(context, Operation::Alter, Resource::Cluster)
             .and_then(|()| online_log_dir(broker, &dir.path));
         for topic in dir.topics {
+            if let Ok((log_dir, _)) = &target {
+                prefer(broker, &topic, *log_dir).await;
+            }
+            let image = broker.image();
             for index in topic.partitions {
                 let started = target.clone().and_then(|(log_dir, path)| {
                     let partition = find_partition(&image, &topic.name, index)?;
-                    prefer(broker, &image, partition, log_dir);
                     Ok(start_move(broker, MovePartition { partition, log_dir, path }))
                 });
                 moves.push((topic.name.clone(), index, dir.path.clone(), started));
@@ -75,20 +77,12 @@ fn start_move<E: Env>(broker: &Broker<E>, call: MovePartition) -> PendingReply<E
     broker.client.call(broker.client.owner(call.partition), call)
 }
 
-/// Remembers the log directory for a replica that this broker does not have yet. The response is an error nevertheless, after which Kafka's
-/// tools try again.
-fn prefer<E: Env>(
-    broker: &Broker<E>,
-    image: &MetadataImage,
-    partition: TopicPartition,
-    index: usize,
-) {
-    let replicas = image.topics.partition(partition).map(|partition| &partition.replicas);
-    if replicas.is_some_and(|replicas| !replicas.contains(&broker.node_id()))
-        && let Some(log_dir) = broker.client.log_dirs().id(index)
-    {
-        let preferred = PreferLogDir(AssignLogDir { partition, log_dir });
-        drop(broker.client.call(CONTROLLER_SHARD, preferred));
+/// Remembers the log directory for the replicas that this broker does not have yet, even if their topic does not exist. The response is
+/// an error nevertheless, after which Kafka's tools try again.
+async fn prefer<E: Env>(broker: &Broker<E>, topic: &AlterReplicaLogDirsRequestTopic, index: usize) {
+    if let Some(log_dir) = broker.client.log_dirs().id(index) {
+        let (topic, partitions) = (topic.name.as_str().into(), topic.partitions.clone());
+        broker.client.call(CONTROLLER_SHARD, PreferLogDir { topic, partitions, log_dir }).await;
     }
 }
 

@@ -20,9 +20,11 @@ use millrace_engine::metadata::controller::{
     Controller, ControllerCall, ControllerReply, ControllerSettings,
 };
 use millrace_engine::metadata::quota_kind::QuotaKind;
+use millrace_engine::types::NodeId;
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
+use super::cordons::CordonChange;
 use super::{
     Broker, Outcome, RequestContext, RequestError, ResponseFuture, alter_configs, count_errors,
     create_partitions, create_topics, decode_body, delete_topics, elect_leaders,
@@ -60,6 +62,15 @@ pub(super) trait Forwarded: Request + 'static {
     /// Whether the metadata of this broker contain the changes that the response reports.
     fn is_applied(&self, _response: &Self::Response, _image: &MetadataImage) -> bool {
         true
+    }
+
+    /// The change of the cordons of the broker with this id that the controllers have accepted.
+    fn cordon_change(
+        &self,
+        _response: &Self::Response,
+        _node_id: NodeId,
+    ) -> Option<CordonChange<'_>> {
+        None
     }
 
     /// Removes what this broker rejects or handles itself, and returns the response for that.
@@ -199,7 +210,9 @@ async fn forward_frame<E: Env, R: Forwarded>(
         let their_ms = R::throttle_time_ms(&mut response).map_or(0, |ms| *ms);
         broker.throttle(context, QuotaKind::Mutation, u64::try_from(their_ms).unwrap_or(0));
         R::visit_results(&response, &mut |name, code| record_denial(broker, context, name, code));
-        await_applied(broker, request, &response).await;
+        await_effects(broker, request, &response)
+            .await
+            .map_err(|it| request.failed(version, it))?;
         if context.peer.throttle.is_unreported() {
             return Ok(respond::<E, R>(broker, context, response));
         }
@@ -232,10 +245,26 @@ async fn forward_rest<E: Env, R: Forwarded>(
         let result = controllers.call_for(request, version, &context.forwarded_client()).await;
         let mut others =
             result.unwrap_or_else(|error| request.failed(version, error.code().into()));
+        if let Err(error) = await_effects(broker, request, &others).await {
+            others = request.failed(version, error);
+        }
         (rejected.merge)(&mut others, response);
         response = others;
     }
     respond::<E, R>(broker, context, response)
+}
+
+/// Waits until the next request of the client will find the changes in effect.
+async fn await_effects<E: Env, R: Forwarded>(
+    broker: &Broker<E>,
+    request: &R,
+    response: &R::Response,
+) -> Result<(), ApiError> {
+    await_applied(broker, request, response).await;
+    match request.cordon_change(response, broker.node_id()) {
+        Some(change) => change.await_effect(broker).await,
+        None => Ok(()),
+    }
 }
 
 /// Waits until this broker has applied the changes, but not for long, because they are complete.
@@ -391,7 +420,7 @@ fn validate_configs<E: Env>(broker: &Broker<E>, call: ControllerCall) -> Vec<Alt
 
 /// Implements [`Forwarded`] for a request with changes of configurations. `take_local` handles those that belong to this process.
 macro_rules! config_requests {
-    ($($request:ident $response:ident $resource:ident $call:ident $changes:path, $has_value:expr, $take_local:expr;)*) => {
+    ($($request:ident $response:ident $resource:ident $call:ident $changes:path, $has_value:expr, $take_local:expr, $cordon:expr;)*) => {
         $(
             impl Forwarded for $request {
                 fn failed(&self, _version: i16, error: ApiError) -> $response {
@@ -406,6 +435,13 @@ macro_rules! config_requests {
 
                 fn visit_results(response: &$response, visit: &mut dyn FnMut(&str, i16)) {
                     response.responses.iter().for_each(|it| visit(&it.resource_name, it.error_code));
+                }
+
+                fn cordon_change(&self, response: &$response, node_id: NodeId) -> Option<CordonChange<'_>> {
+                    let is_own = |kind: i8, name: &str| ResourceKind(kind) == ResourceKind::BROKER && name == node_id.to_string();
+                    let result = response.responses.iter().find(|it| is_own(it.resource_type, &it.resource_name))?;
+                    let resource = self.resources.iter().find(|it| is_own(it.resource_type, &it.resource_name));
+                    resource.filter(|_| result.error_code == 0 && !self.validate_only).and_then($cordon)
                 }
 
                 fn take_rejected<E: Env>(&mut self, broker: &Broker<E>, context: &RequestContext) -> Option<Rejected<Self>> {
@@ -459,11 +495,12 @@ macro_rules! config_requests {
 
 config_requests! {
     AlterConfigsRequest AlterConfigsResponse AlterConfigsResponseResource AlterConfigs
-        alter_configs::values_of, |config| config.value.is_some(), |_, _, _: &mut _| Vec::new();
+        alter_configs::values_of, |config| config.value.is_some(), |_, _, _: &mut _| Vec::new(),
+        |resource| Some(CordonChange::of_values(resource));
     IncrementalAlterConfigsRequest IncrementalAlterConfigsResponse IncrementalAlterConfigsResponseResource
         IncrementalAlterConfigs incremental_alter_configs::changes_of,
         |config| config.value.is_some() || ConfigOp::from_id(config.config_operation) == Some(ConfigOp::Delete),
-        loggers::take_changes;
+        loggers::take_changes, CordonChange::of_changes;
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ use millrace_engine::metadata::controller::call::{
 
 use super::api_error::ApiError;
 use super::authorization::Operation;
+use super::cordons::CORDONED;
 use super::{Broker, RequestContext, loggers};
 use crate::config::definitions::{self, Definition};
 use crate::protocol::ErrorCode;
@@ -79,7 +80,6 @@ pub(super) fn check_resource<'a, E: Env>(
     (resource_type, name): (i8, &str),
     mut added: impl Iterator<Item = (&'a str, Option<&'a str>)>,
 ) -> Result<(), ApiError> {
-    const CORDONED: &str = "cordoned.log.dirs";
     let kind = ResourceKind(resource_type);
     broker.authorize_configs(context, Operation::AlterConfigs, kind, name)?;
     if kind == ResourceKind::BROKER_LOGGER {

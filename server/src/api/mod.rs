@@ -14,6 +14,7 @@ pub mod authorization;
 mod auto_create;
 mod before_quorum;
 pub mod context;
+mod cordons;
 mod epoch_groups;
 mod grouping;
 pub(crate) mod leader;

@@ -13,6 +13,7 @@ mod controllers;
 mod fetch_counts;
 mod groups;
 mod memory;
+mod placement;
 mod promotion;
 mod session;
 mod sockets;

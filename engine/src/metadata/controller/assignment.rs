@@ -1,16 +1,23 @@
 //! Assigns the replicas of new partitions to brokers and log directories.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::error::ControllerError;
 use super::racks::Racks;
 use super::{Controller, Random};
 use crate::metadata::cluster::{BrokerImage, Cluster};
+use crate::metadata::preferred_dirs::PreferLogDir;
 use crate::metadata::topics::DIRECTORY_MIGRATING;
 use crate::metadata::{MetadataImage, record};
 use crate::types::{NodeId, TopicId};
 
 impl Controller {
+    /// Remembers the log directory for partitions that a single node may get.
+    pub fn prefer_log_dir(&mut self, choice: &PreferLogDir) {
+        self.preferred_dirs.insert(&self.image, self.settings.node_id, choice);
+    }
+
     /// Where the placement of partitions begins whose indexes start at `first`. In a cluster it is random, so that small topics do not all
     /// get the same brokers.
     pub(super) fn placement_start(&self, first: i32, random: Random<'_>) -> usize {
@@ -28,7 +35,7 @@ impl Controller {
     pub(super) fn new_partitions(
         &self,
         image: &MetadataImage,
-        topic_id: TopicId,
+        (topic_id, name): (TopicId, &Arc<str>),
         first: i32,
         replicas: Vec<Vec<NodeId>>,
     ) -> Result<Vec<record::MetadataRecord>, (i32, usize)> {
@@ -39,8 +46,13 @@ impl Controller {
             let leaders: Vec<_> = own.filter_map(|replicas| replicas.first().copied()).collect();
             let topic = image.topics.by_id(topic_id).into_iter();
             let placed = topic.flat_map(|topic| topic.directories_on(broker.id));
-            let dirs: Vec<_> = broker.uncordoned_dirs().collect();
-            let dirs = image.topics.dir_loads().clone().spread(&dirs, placed, &leaders);
+            let usable: Vec<_> = broker.uncordoned_dirs().collect();
+            let mut dirs = image.topics.dir_loads().clone().spread(&usable, placed, &leaders);
+            let own = (first..).zip(&replicas).filter(|(_, ids)| ids.contains(&broker.id));
+            for ((index, _), dir) in own.zip(&mut dirs) {
+                let preferred = self.preferred_dirs.get(name, index);
+                *dir = preferred.filter(|it| usable.contains(it)).unwrap_or(*dir);
+            }
             chosen.insert(broker.id, dirs.into_iter());
         }
         let mut directory = |id: &NodeId| {

@@ -73,7 +73,8 @@ impl Controller {
         let start = self.placement_start(count, random);
         let replicas = assign_replicas(batch, &topic, requested, additional, start)?;
         let manual = requested.assignments.is_some();
-        let partitions = self.new_partitions(batch.image(), topic.id, count, replicas);
+        let partitions =
+            self.new_partitions(batch.image(), (topic.id, &topic.name), count, replicas);
         let mut records = partitions.map_err(|(index, len)| no_leader_error(manual, index, len))?;
         let offsets = OffsetsTopic::of(batch.image()).filter(|offsets| offsets.id == topic.id);
         records.extend(offsets.map(OffsetsTopic::to_record));

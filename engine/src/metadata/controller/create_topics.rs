@@ -83,7 +83,12 @@ impl Controller {
             .into()
         }));
         let manual = !topic.assignments.is_empty();
-        let partitions = self.new_partitions(batch.image(), topic_id, 0, replicas);
+        let partitions = self.new_partitions(
+            batch.image(),
+            (topic_id, &topic.name.as_str().into()),
+            0,
+            replicas,
+        );
         records.extend(partitions.map_err(|(index, count)| no_leader_error(manual, index, count))?);
         batch.push(records)?;
         if let Some(key) = topic_name::collision_key(&topic.name) {

@@ -52,6 +52,7 @@ use self::write_batch::WriteBatch;
 use super::broker_config::{BrokerOverrides, DynamicBrokerConfig};
 use super::delta::MetadataUpdate;
 use super::image::{MetadataImage, Provenance};
+use super::preferred_dirs::PreferredDirs;
 use super::record;
 use crate::coordinator::CoordinatorRecord;
 use crate::topic_config::TopicConfig;
@@ -93,6 +94,8 @@ pub struct Controller {
     is_embedded: bool,
     has_started_on_full_disk: bool,
     cluster: ClusterState,
+    /// Only a single node has any.
+    preferred_dirs: PreferredDirs,
     /// The dynamic configuration of this node, as of `image`.
     overrides: BrokerOverrides,
     /// The default configuration of topics, as of `image`.
@@ -137,6 +140,7 @@ impl Controller {
             is_embedded: true,
             has_started_on_full_disk: false,
             cluster: ClusterState::default(),
+            preferred_dirs: PreferredDirs::default(),
             overrides,
             topic_defaults,
             image,
@@ -295,6 +299,7 @@ impl Controller {
         for topic in update.delta.topics_created() {
             self.add_collision_key(&topic.name);
         }
+        self.preferred_dirs.remove_placed(&update.delta, self.settings.node_id);
         self.cluster.schedule.on_change(&self.image, &update.delta);
         self.cluster.logs.on_change(&update.delta);
         self.cluster.departures.on_change(&self.image, &update);

@@ -186,7 +186,7 @@ pub(super) const LEVEL_DIRECTORIES: i16 = 17;
 /// The first `metadata.version` level with eligible leader replicas (4.0-IV1, KIP-966).
 pub(super) const LEVEL_ELR: i16 = 23;
 /// The first `metadata.version` level with cordoned log directories (4.3-IV0).
-pub(super) const LEVEL_CORDONED: i16 = 30;
+pub const LEVEL_CORDONED: i16 = 30;
 /// The first `metadata.version` level with ZooKeeper migrations in registrations (3.4-IV0).
 const LEVEL_MIGRATION: i16 = 8;
 

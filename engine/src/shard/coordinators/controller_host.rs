@@ -40,7 +40,7 @@ struct PendingCall {
 
 /// The controller with its calls in progress.
 pub struct ControllerHost {
-    controller: Controller,
+    pub(super) controller: Controller,
     pending: VecDeque<PendingCall>,
     /// Updates whose records are not durable yet, in log order.
     uncommitted: VecDeque<MetadataUpdate>,

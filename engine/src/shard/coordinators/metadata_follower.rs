@@ -6,15 +6,17 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::metadata::MetadataImage;
+use crate::metadata::broker_config::BrokerOverrides;
 use crate::metadata::controller::ControllerCall;
 use crate::metadata::controller::call::AssignLogDir;
 use crate::metadata::dir_assignments::DirAssignments;
 use crate::metadata::image::Provenance;
+use crate::metadata::preferred_dirs::PreferLogDir;
 use crate::metadata::snapshot_schedule::SnapshotSchedule;
 use crate::partition::append::Clock;
 use crate::record::control::ControlRecord;
 use crate::shard::Shard;
-use crate::shard::call::{CommitMetadata, PreferLogDir, ReplyTo, WithdrawReplicas};
+use crate::shard::call::{CommitMetadata, ReplyTo, WithdrawReplicas};
 use crate::shard::event::{Effect, Job, MetadataSnapshot};
 use crate::typed_call::TypedCall;
 use crate::types::{NodeId, Offset};
@@ -141,7 +143,12 @@ impl Shard {
         if follower.schedule.on_change(now.monotonic, follower.received_bytes) {
             effects.extend(follower.write_snapshot(now));
         }
-        let cordoned = &self.dynamic_settings.cordoned_log_dirs;
+        // One update can have both a cordon and new replicas.
+        let changed = committed.update.delta.has_broker_configs().then(|| {
+            let overrides = BrokerOverrides::of(&follower.image.configs, self.settings.node_id);
+            self.settings.broker_config.settings(&overrides)
+        });
+        let cordoned = &changed.as_ref().unwrap_or(&self.dynamic_settings).cordoned_log_dirs;
         let log_dirs = self.log_dirs.uncordoned(online_log_dirs, cordoned);
         follower.assignments.set_broker_epoch(broker_epoch);
         let update = follower.assignments.apply(committed.update, &log_dirs);
@@ -165,15 +172,17 @@ impl Shard {
         }
     }
 
-    /// Remembers the log directory for a replica that this broker will have.
+    /// Remembers the log directory for replicas that this broker may get.
     pub(in crate::shard) fn on_prefer_log_dir(
         &mut self,
         reply_to: ReplyTo<PreferLogDir>,
-        PreferLogDir(AssignLogDir { partition, log_dir }): &PreferLogDir,
+        choice: &PreferLogDir,
         effects: &mut Vec<Effect>,
     ) {
         if let Some(follower) = &mut self.metadata_follower {
-            follower.assignments.prefer(*partition, *log_dir);
+            follower.assignments.prefer(choice);
+        } else if let Some(host) = &mut self.controller {
+            host.controller.prefer_log_dir(choice);
         }
         effects.push(reply_to.with(()));
     }

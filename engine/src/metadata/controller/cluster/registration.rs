@@ -79,6 +79,9 @@ impl Controller {
             record.broker_epoch = epoch;
             if crash.reports_logs {
                 self.cluster.logs.on_registration(id, self.cluster.now);
+                // A broker reports its cordons only after its recovery, but can get replicas before.
+                let known = batch.image().cluster.broker(id);
+                record.cordoned_log_dirs = known.and_then(|it| it.cordoned_log_dirs.clone());
             }
             if !has_stopped && !crash.has_flushed {
                 self.cluster.departures.on_loss(id, epoch);

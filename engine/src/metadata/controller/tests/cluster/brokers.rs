@@ -228,3 +228,16 @@ fn a_broker_with_only_cordoned_directories_gets_no_replicas() {
     cluster.host.create(topic("t", 1, 1)).unwrap();
     assert_eq!(cluster.partition().replicas, [2]);
 }
+
+#[test]
+fn cordon_lasts_while_its_broker_recovers() {
+    let mut cluster = Cluster::new(WITH_ELR, 2);
+    cluster.beat(1, |call| call.cordoned_log_dirs = Some(vec![log_dir(1, 0), log_dir(1, 1)]));
+    cluster.kill(1);
+    let mut call = cluster.new_process(1);
+    call.flushed_broker_epoch = Some(cluster.epoch(1));
+    cluster.host.call(call).unwrap();
+    assert!(cluster.host.create(topic("t", 1, 2)).unwrap_err().contains("only 1 broker(s)"));
+    cluster.beat(1, |call| call.cordoned_log_dirs = Some(Vec::new()));
+    cluster.host.create(topic("t", 1, 2)).unwrap();
+}

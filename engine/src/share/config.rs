@@ -131,7 +131,8 @@ impl OffsetReset {
 }
 
 /// Parses `PnDTnHnMn.nS` as Java does, which allows a sign before the whole and before each number. The sum must not be negative.
-fn duration_ms(text: &str) -> Option<i64> {
+#[must_use]
+pub fn duration_ms(text: &str) -> Option<i64> {
     const SECOND_NS: i128 = 1_000_000_000;
     let sign = |text: &str| if text.starts_with('-') { -1 } else { 1 };
     let text = text.to_ascii_uppercase();

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use base64::prelude::{BASE64_STANDARD, Engine};
+use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use base64::{Engine, alphabet};
 use millrace_engine::metadata::record::UserScramCredential;
 use millrace_formats::scram::ScramCredentials;
 
@@ -21,6 +22,14 @@ const FORM: &str = "it must have the form SCRAM-SHA-512=[name=alice,password=sec
 
 /// The key whose value names a file with the password. Only the commands of `millrace-tools` accept it.
 pub const PASSWORD_FILE: &str = "password-file";
+
+/// Java's decoder needs no padding, and ignores the unused bits at the end.
+static JAVA_BASE64: GeneralPurpose = GeneralPurpose::new(
+    &alphabet::STANDARD,
+    GeneralPurposeConfig::new()
+        .with_decode_padding_mode(DecodePaddingMode::Indifferent)
+        .with_decode_allow_trailing_bits(true),
+);
 
 /// A user that a new metadata log begins with.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,7 +77,7 @@ impl InitialUser {
             Password::Clear(text) => {
                 self.hash.salted_password(text.expose(), &salt, self.iterations)
             }
-            Password::Salted(text) => BASE64_STANDARD.decode(text.expose()).unwrap_or_default(),
+            Password::Salted(text) => JAVA_BASE64.decode(text.expose()).unwrap_or_default(),
         };
         self.hash.credential(&self.name, &salt, self.iterations, &salted)
     }
@@ -126,15 +135,17 @@ fn parse_user<E: From<&'static str>>(
     read: &mut dyn FnMut(&str) -> Result<Secret, E>,
 ) -> Result<InitialUser, E> {
     let last = parts.pop().and_then(|last| last.strip_suffix(']')).ok_or(FORM)?;
+    parts.push(last);
+    while parts.pop_if(|part| part.is_empty()).is_some() {}
     let mut values = BTreeMap::new();
-    for part in parts.into_iter().chain([last]) {
+    for part in parts {
         let (key, value) = part.split_once('=').ok_or(FORM)?;
         let unquoted = value.strip_prefix('"').and_then(|value| value.strip_suffix('"'));
         values.insert(key, unquoted.unwrap_or(value));
     }
     let mut take = |key| values.remove(key).filter(|value| !value.is_empty());
     let decode =
-        |text| BASE64_STANDARD.decode(text).map_err(|_| "salt and saltedpassword must be base64");
+        |text| JAVA_BASE64.decode(text).map_err(|_| "salt and saltedpassword must be base64");
     let name = take("name").ok_or("each user needs a name")?.to_owned();
     let salt = take("salt").map(decode).transpose()?;
     let iterations = take("iterations").map_or(Ok(*ITERATIONS.start()), str::parse).ok();

@@ -104,6 +104,8 @@ pub fn parse_bootstrap(list: &str) -> Result<Vec<String>, SettingError> {
         let address = item.split_once("://").map_or(item, |(_, address)| address);
         let (host, port) = address.rsplit_once(':').ok_or_else(invalid)?;
         let port: u16 = port.parse().map_err(|_| invalid())?;
+        // Kafka allows brackets around any host.
+        let host = if host.contains(':') { host } else { host.trim_matches(['[', ']']) };
         addresses.push(format!("{}:{port}", if host.is_empty() { "localhost" } else { host }));
     }
     if addresses.is_empty() { Err(invalid()) } else { Ok(addresses) }

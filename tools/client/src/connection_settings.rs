@@ -30,7 +30,7 @@ impl ConnectionSettings {
     /// Replaces the settings that `properties` contains.
     pub fn configured(self, properties: &mut ClientProperties) -> Result<Self, SettingError> {
         Ok(Self {
-            client_id: properties.take("client.id").unwrap_or(self.client_id),
+            client_id: properties.take_name("client.id").unwrap_or(self.client_id),
             timeout: properties.take_millis("request.timeout.ms")?.unwrap_or(self.timeout),
             security: Security::configured(properties)?,
             ..self

@@ -73,6 +73,11 @@ impl ClientProperties {
         self.settings.remove(key)
     }
 
+    /// Takes a name. Kafka's clients ignore white space around it.
+    pub fn take_name(&mut self, key: &str) -> Option<String> {
+        self.take(key).map(|text| text.trim_ascii().to_owned())
+    }
+
     /// Takes a setting that has no effect, so its references need not resolve. Returns whether it was there.
     pub fn discard(&mut self, key: &str) -> bool {
         self.unresolved.remove(key).or(self.settings.remove(key)).is_some()

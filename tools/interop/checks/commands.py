@@ -178,6 +178,14 @@ def inputs(context):
                          "--consumer.config", settings, "--property", "print.key=true")
         expect(out == "null\ta\nnull\tb\nnull\tc\nk\td\n", f"after records that are too large: {out!r}")
 
+        out, err = command(context, "console-consumer", "--topic", "t", "--partition", 0, "--offset", 5010, "--max-messages", 1,
+                           "--property", "print.kye=true", "--property", "print.key=yes", "--property", "print.epoch=true")
+        expect(out == "Epoch:0\ta\n", f"with the leader epoch: {out!r}")
+        expect("print.kye is unknown" in err and "print.key=yes counts as false" in err, f"no warnings: {err}")
+        out, _ = command(context, "console-consumer", "--topic", "t", "--timeout-ms", 500,
+                         "--command-property", "auto.offset.reset=by_duration:PT0S")
+        expect(not out, f"records before the duration: {out[:100]!r}")
+
         command(context, "consumer-groups", "--reset-offsets", "--group", "a\x1b[2J\nb", "--topic", "t", "--to-latest", "--execute")
         out, _ = command(context, "consumer-groups", "--list")
         expect(out == "a\\u{1b}[2J\\nb\n", f"a group name is not escaped: {out!r}")
@@ -186,7 +194,7 @@ def inputs(context):
             ("topics", "--list", "--zookeeper", "localhost:2181", "--zookeeper is not supported"),
             ("consumer-groups", "--validate-regex", "a", "--validate-regex is not supported"),
             ("console-consumer", "--topic", "t", "--command-property", "security.protocol=SASL_SSL", "GSSAPI is not supported"),
-            ("console-consumer", "--topic", "t", "--property", "print.kye=true", "print.kye is not supported"),
+            ("console-consumer", "--topic", "t", "--property", "key.deserializer.deserializer.encoding=UTF-16", "encoding is not supported"),
             ("console-consumer", "--topic", "t", "--formatter", "my.Formatter", "my.Formatter is not supported"),
             ("broker-api-versions", "--command-config", context.work / "missing", "cannot read"),
         ]:

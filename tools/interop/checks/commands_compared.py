@@ -28,6 +28,8 @@ INPUTS = {
     "headers": "a:1,b:NULL,\tkey\tvalue\nNULL\tNULL\tNULL\nbare\tonly value\n",
     "numbers": "12345678\n",
     "plan.csv": "plain,0,2\n",
+    "padded.csv": '"plain" ,+0," 03 ",\r\n',
+    "recent.properties": "group.id : recent \r\nauto.offset.reset by_duration:\\\r\n  p1dt-1h \r\n",
 }
 READ = "console-consumer --timeout-ms 60000"
 RESET = "consumer-groups --reset-offsets --group readers"
@@ -52,6 +54,10 @@ topics --list --unknown
 topics --list --exclude-internal
 topics --list --topic p.*,headers
 topics --list --topic none
+topics -list --list true '-topic=(?!__|h)\\p{{Lower}}++' --delete-config a
+topics --create --topic -dash --replica-assignment 1:,1,
+topics --describe --topic -dash --partition-size-limit-per-response 1
+topics --delete --topic '\\Q-dash\\E'
 topics --desc
 topics --describe --topic with.keys
 topics --describe --topic with.keys --topics-with-overrides
@@ -62,7 +68,7 @@ topics --alter --topic headers --partitions 2
 topics --alter --topic headers --partitions 1
 topics --alter --topic none --partitions 2 --if-exists
 console-producer --sync --topic plain --compression-codec <plain
-console-producer --sync --topic plain <numbers
+console-producer --sync --topic plain --max-memory-bytes 99999 --socket-buffer-size -1 --line-reader org.apache.kafka.tools.LineMessageReader --reader-property parse.key=no --reader-property other=1 <numbers
 console-producer --sync --topic with.keys --reader-property parse.key=true --reader-property key.separator=: <keyed
 console-producer --sync --topic with.keys <plain
 console-producer --sync --topic plain --reader-property parse.key=true <plain
@@ -92,7 +98,11 @@ consumer-groups --list --state wrong
 {RESET} --topic with.keys:1 --shift-by 1
 {RESET} --topic with.keys:1 --to-latest --execute
 {RESET} --from-file plan.csv --execute
+{RESET} --from-file padded.csv
+{RESET} --topic plain:0, --to-datetime 2020-1-2T3:4:5.6+01
+{RESET} --topic plain --by-duration -pt-1h+5.s
 {RESET} --to-earliest
+consumer-groups --describe --group readers --all-topics
 consumer-groups --describe --all-groups --verbose
 consumer-groups --delete-offsets --group readers --topic plain
 consumer-groups --delete-offsets --group none --topic plain
@@ -102,6 +112,8 @@ consumer-groups --list --type consumer --state
 consumer-groups --reset-offsets --group modern --topic plain --to-latest --execute
 consumer-groups --describe --group modern
 consumer-groups --delete --group modern
+{READ} --topic plain --command-config recent.properties --max-messages 1 --formatter-property print.offset=TRUE --formatter-property print.key=1 --formatter-property other=1
+consumer-groups --delete --group recent --execute
 topics --delete --topic plain|headers|with.keys
 topics --delete --topic plain
 """

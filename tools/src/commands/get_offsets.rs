@@ -13,12 +13,12 @@ use millrace_client::cluster::Cluster;
 use millrace_client::metadata::TopicSelection;
 use millrace_client::partition::{NamedPartition, by_topic};
 use millrace_client::request_error::check_error_code;
-use regex_lite::Regex;
 use serde_json::json;
 
 use super::connection::{ConnectionArgs, REQUEST_TIMEOUT};
 use super::error::{CommandError, exception, invalid, print_error};
-use super::pattern;
+use super::java_values::split;
+use super::pattern::{self, TopicPattern};
 use crate::output::Output;
 
 pub(super) const LATEST: i64 = -1;
@@ -57,7 +57,7 @@ pub(super) struct OffsetsArgs {
 }
 
 /// Selects partitions of the topics that match.
-type Rule = (Regex, Vec<RangeInclusive<i32>>);
+type Rule = (TopicPattern, Vec<RangeInclusive<i32>>);
 
 impl OffsetsArgs {
     pub(super) fn run(&self, out: &mut Output<'_>) -> Result<ExitCode, CommandError> {
@@ -98,12 +98,12 @@ impl OffsetsArgs {
     fn rules(&self) -> Result<Vec<Rule>, CommandError> {
         if let Some(list) = &self.topic_partitions {
             // An empty rule selects everything, but Kafka drops those at the end.
-            return list.trim_end_matches(',').split(',').map(parse_rule).collect();
+            return split(list, ',').map(parse_rule).collect();
         }
         let list = self.partitions.as_deref().unwrap_or_default();
-        let indexes = list.trim_end_matches(',').split(',').map(|it| it.parse().map(|it| it..=it));
+        let indexes = split(list, ',').map(|it| it.parse().map(|it| it..=it));
         let ranges = match indexes.collect() {
-            _ if list.is_empty() => vec![ALL_PARTITIONS],
+            _ if list.chars().all(|c| c == ',') => vec![ALL_PARTITIONS],
             Ok(ranges) => ranges,
             Err(_) => {
                 return invalid(format!(
@@ -126,8 +126,12 @@ impl OffsetsArgs {
             if topic.is_internal && self.exclude_internal_topics {
                 continue;
             }
-            let matching = rules.iter().filter(|(pattern, _)| pattern.is_match(name));
-            let ranges: Vec<_> = matching.flat_map(|(_, ranges)| ranges).collect();
+            let mut ranges = Vec::new();
+            for (pattern, of_rule) in rules {
+                if pattern.matches(name)? {
+                    ranges.extend(of_rule);
+                }
+            }
             let partitions = metadata.partitions(name).into_iter();
             selected
                 .extend(partitions.filter(|it| ranges.iter().any(|all| all.contains(&it.index))));

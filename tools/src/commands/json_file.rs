@@ -3,15 +3,70 @@
 use std::path::Path;
 
 use millrace::user_file::{self, FileFormat};
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde_json::{Deserializer, Value};
 
-use super::error::{CommandError, invalid};
+use super::error::{CommandError, invalid, print_warning};
 
 /// Accepts the encodings in which editors save a file. The error names the file and the position.
 pub(super) fn read<T: DeserializeOwned>(path: &Path) -> Result<T, CommandError> {
     let name = path.display();
     let text = user_file::read(path, FileFormat::SavedResult)
         .or_else(|error| invalid(format!("cannot read {name}: {error}")))?;
-    serde_json::from_str(&user_file::visible_text(&text))
-        .or_else(|error| invalid(format!("{name} is invalid: {error}")))
+    let text = user_file::visible_text(&text);
+    let (value, rest) =
+        parse(&text).or_else(|error| invalid(format!("{name} is invalid: {error}")))?;
+    if !rest.is_empty() {
+        let line = text[..text.len() - rest.len()].matches('\n').count() + 1;
+        print_warning(&format!(
+            "{name} continues after its JSON object: the rest is ignored, from line {line}"
+        ));
+    }
+    Ok(value)
+}
+
+/// Returns the first value and the text after it. As in Kafka, the last of several fields with the same name counts.
+fn parse<T: DeserializeOwned>(text: &str) -> serde_json::Result<(T, &str)> {
+    let mut values = Deserializer::from_str(text).into_iter::<IgnoredAny>();
+    values.next().transpose()?;
+    let (first, rest) = text.split_at(values.byte_offset());
+    let value = match serde_json::from_str(first) {
+        // A tree merges such fields, but its errors have no position.
+        Err(error) if error.to_string().starts_with("duplicate field") => {
+            serde_json::from_value(serde_json::from_str::<Value>(first)?)?
+        }
+        result => result?,
+    };
+    Ok((value, rest.trim_start()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Debug, PartialEq, serde::Deserialize)]
+    struct Sample {
+        a: i32,
+    }
+
+    #[test]
+    fn first_object_and_last_field_count() {
+        for (text, rest) in [
+            (" {\"a\":1}\n", ""),
+            ("{\"a\":1}\n\nSave this", "Save this"),
+            (r#"{"a":1}}"#, "}"),
+            (r#"{"a":1}{"a":2}"#, r#"{"a":2}"#),
+            (r#"{"a":2,"b":[],"a":1};"#, ";"),
+        ] {
+            assert_eq!(parse(text).unwrap(), (Sample { a: 1 }, rest));
+        }
+    }
+
+    #[test]
+    fn errors_have_a_position() {
+        for text in ["", " ", "Title {}", r#"{"a":1"#, r#"{"a":1,}"#, r#"{"a":"1"}"#, "{} x"] {
+            let error = parse::<Sample>(text).unwrap_err().to_string();
+            assert!(error.contains("line 1"), "{text}: {error}");
+        }
+    }
 }

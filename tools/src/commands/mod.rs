@@ -17,12 +17,15 @@ mod get_offsets;
 mod groups;
 mod health;
 mod input;
+mod java_values;
 mod json_file;
 mod kubernetes_lookup;
 mod leader_election;
+mod line_settings;
 mod log_dirs;
 mod metadata_quorum;
 mod migrate;
+mod option_syntax;
 mod overrides;
 mod pattern;
 mod reassign_partitions;
@@ -134,7 +137,7 @@ pub fn run_if_selected(args: &[OsString]) -> Option<ExitCode> {
             return Some(ExitCode::FAILURE);
         }
     };
-    let flags: Vec<_> = flags.iter().map(|arg| with_two_dashes(command, arg)).collect();
+    let flags = option_syntax::normalize(command, flags);
     let program = program.mut_subcommand(&name, |command| {
         command.bin_name(&shown).version(millrace_version::TEXT).arg_required_else_help(true)
     });
@@ -146,15 +149,6 @@ pub fn run_if_selected(args: &[OsString]) -> Option<ExitCode> {
         Ok((command, matches)) => run(command, &matches, &shown),
         Err(error) => report_usage(&error, &shown),
     })
-}
-
-/// Kafka's parser also accepts `-topic`.
-fn with_two_dashes(command: &clap::Command, arg: &OsString) -> OsString {
-    let name = arg.to_str().and_then(|arg| arg.strip_prefix('-'));
-    match name.filter(|name| command.get_arguments().any(|flag| flag.get_long() == Some(name))) {
-        Some(name) => format!("--{name}").into(),
-        None => arg.clone(),
-    }
 }
 
 fn report_usage(error: &clap::Error, shown: &str) -> ExitCode {

@@ -112,7 +112,7 @@ fn settings_that_would_protect_the_broker_are_never_ignored() {
 fn initial_users_have_the_syntax_of_kafka_storage() {
     let key = "millrace.initial.scram.credentials";
     let text = "SCRAM-SHA-256=[name=a,password=\"x=]\",salt=c2FsdA==,iterations=5000], \
-                SCRAM-SHA-512=[name=b,salt=c2FsdA==,saltedpassword=AQI=]";
+                SCRAM-SHA-512=[name=b,salt=c2FsdB,saltedpassword=AQI,]";
     let users = start(&format!("{key}={text}")).sasl.initial_users;
     let salted = ScramHash::Sha256.salted_password("x=]", b"salt", 5000);
     let expected = [

@@ -24,6 +24,8 @@ pub struct ConsumerRecord<'a> {
     pub offset: i64,
     /// Milliseconds since 1970. `None` in the oldest message format.
     pub timestamp: Option<(TimestampType, i64)>,
+    /// The epoch of the leader that appended it, if the batch has one.
+    pub leader_epoch: Option<i32>,
     /// The key, the value and the headers.
     pub content: Record<'a>,
 }
@@ -47,6 +49,8 @@ impl<'a> ConsumerRecord<'a> {
             partition,
             offset: header.base_offset.saturating_add(content.offset_delta.into()),
             timestamp: (stored.magic > 0).then_some((header.timestamp_type(), timestamp)),
+            leader_epoch: Some(stored.partition_leader_epoch)
+                .filter(|it| *it >= 0 && stored.magic > 1),
             content,
         }
     }

@@ -18,7 +18,8 @@ use self::fetcher::{FetchOutcome, Fetcher};
 use self::incremental::{IncrementalMembership, Reassignment};
 use self::membership::Membership;
 pub use self::settings::ConsumerSettings;
-use crate::clock::now;
+use crate::admin::OffsetSpec;
+use crate::clock::{now, unix_ms};
 use crate::cluster::Cluster;
 use crate::metadata::TopicSelection;
 use crate::offsets::Offsets;
@@ -325,7 +326,19 @@ impl Consumer {
         let Some(first) = unknown.first() else { return Ok(()) };
         let spec =
             self.settings.offset_reset.ok_or_else(|| ConsumerError::NoOffset(first.clone()))?;
-        Ok(self.cluster.find_offsets(&unknown, spec, &mut self.positions)?)
+        let Some(age_ms) = self.settings.reset_age_ms else {
+            return Ok(self.cluster.find_offsets(&unknown, spec, &mut self.positions)?);
+        };
+        // The ends come first, so that a record that arrives in between is not skipped.
+        let (mut ends, mut recent) = (Offsets::new(), Offsets::new());
+        let of_ends = self.cluster.find_offsets(&unknown, spec, &mut ends);
+        let since = OffsetSpec::Timestamp(unix_ms().saturating_sub(age_ms).max(0));
+        let of_recent = self.cluster.find_offsets(&unknown, since, &mut recent);
+        self.positions.extend(recent.into_iter().filter_map(|(partition, offset)| {
+            let offset = if offset >= 0 { offset } else { *ends.get(&partition)? };
+            Some((partition, offset))
+        }));
+        Ok(of_ends.and(of_recent)?)
     }
 
     fn commit(&mut self) {

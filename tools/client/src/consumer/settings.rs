@@ -19,6 +19,8 @@ pub struct ConsumerSettings {
     pub(super) commit_interval: Option<Duration>,
     /// Where to start without a valid offset. `None` is an error.
     pub(super) offset_reset: Option<OffsetSpec>,
+    /// If there are records of at most this age, the first of them takes the place of `offset_reset`.
+    pub(super) reset_age_ms: Option<i64>,
     pub(super) is_read_committed: bool,
     pub(super) creates_topics: bool,
     pub(super) excludes_internal_topics: bool,
@@ -79,16 +81,23 @@ impl ConsumerSettings {
             fetch_bytes_max: number("fetch.max.bytes", 50 << 20)?
                 .min(RESPONSE_BYTES_MAX as i32 / 2),
             partition_bytes_max: number("max.partition.fetch.bytes", 1 << 20)?,
-            group: properties.take("group.id"),
+            group: properties.take_name("group.id"),
             is_incremental,
-            remote_assignor: properties.take("group.remote.assignor"),
+            remote_assignor: properties.take_name("group.remote.assignor"),
             commit_interval: commits.then_some(interval),
             offset_reset: properties.take_choice("auto.offset.reset", &resets)?.unwrap_or(latest),
+            reset_age_ms: None,
             is_read_committed,
             creates_topics: properties.take_bool("allow.auto.create.topics")?.unwrap_or(true),
             excludes_internal_topics: properties
                 .take_bool("exclude.internal.topics")?
                 .unwrap_or(true),
         })
+    }
+
+    /// Without a valid offset, starts at the first record of at most this age. `auto.offset.reset` applies if there is none.
+    #[must_use]
+    pub fn with_reset_age(self, age_ms: Option<i64>) -> Self {
+        Self { reset_age_ms: age_ms, ..self }
     }
 }

@@ -90,7 +90,7 @@ impl ShareConsumerSettings {
         Ok(Self {
             limits,
             creates_topics: properties.take_bool("allow.auto.create.topics")?.unwrap_or(true),
-            rack: properties.take("client.rack").filter(|rack| !rack.is_empty()),
+            rack: properties.take_name("client.rack").filter(|rack| !rack.is_empty()),
         })
     }
 }

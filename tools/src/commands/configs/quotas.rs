@@ -16,6 +16,7 @@ use super::changes::Changes;
 use super::entity::{Entity, EntityType, Selection};
 use crate::commands::double::java_double;
 use crate::commands::error::{CommandError, invalid};
+use crate::commands::java_values::parse_double;
 use crate::output::Output;
 
 /// The types of the protocol in the order of the output, with their names in text and in JSON.
@@ -95,7 +96,7 @@ pub(super) fn alter(
     check_names(selection.first.kind, changes)?;
     let mut ops = Vec::new();
     for (name, text) in &changes.added {
-        let Some(value) = text.trim().parse().ok().filter(|value: &f64| value.is_finite()) else {
+        let Some(value) = parse_double(text) else {
             return invalid(format!("Cannot parse quota configuration value for {name}: {text}"));
         };
         ops.push(AlterClientQuotasRequestOp { key: name.into(), value, remove: false });

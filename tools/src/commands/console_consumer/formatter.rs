@@ -8,6 +8,7 @@ use millrace_engine::record::batch::TimestampType;
 use serde_json::{Value, json};
 
 use crate::commands::double::java_double;
+use crate::commands::line_settings::{skip_remaining, take_switch};
 
 /// The present and the earlier name of Kafka's class.
 const CLASSES: [&str; 2] = [
@@ -21,17 +22,19 @@ enum Column {
     Partition,
     Offset,
     Delivery,
+    Epoch,
     Headers,
     Key,
     Value,
 }
 
 /// In the order of the output, with their settings and whether they are printed by default.
-const COLUMNS: [(Column, &str, bool); 7] = [
+const COLUMNS: [(Column, &str, bool); 8] = [
     (Column::Timestamp, "print.timestamp", false),
     (Column::Partition, "print.partition", false),
     (Column::Offset, "print.offset", false),
     (Column::Delivery, "print.delivery", false),
+    (Column::Epoch, "print.epoch", false),
     (Column::Headers, "print.headers", false),
     (Column::Key, "print.key", false),
     (Column::Value, "print.value", true),
@@ -98,7 +101,7 @@ impl Formatter {
         }
         let mut columns = Vec::new();
         for (column, key, default) in COLUMNS {
-            columns.extend(properties.take_bool(key)?.unwrap_or(default).then_some(column));
+            columns.extend(take_switch(&mut properties, key).unwrap_or(default).then_some(column));
         }
         let mut text = |key, default: &str| properties.take(key).unwrap_or_else(|| default.into());
         let formatter = Self {
@@ -111,7 +114,11 @@ impl Formatter {
             value_deserializer: properties.take_choice("value.deserializer", &DESERIALIZERS)?,
             headers_deserializer: properties.take_choice("headers.deserializer", &DESERIALIZERS)?,
         };
-        properties.refuse_remaining().map(|()| formatter)
+        // Kafka removes a prefix such as `key.deserializer.` before a deserializer sees its settings.
+        let is_encoding = |key: &str| {
+            key.ends_with(".deserializer.encoding") && key.matches("deserializer").count() == 2
+        };
+        skip_remaining(properties, is_encoding).map(|()| formatter)
     }
 
     pub(super) fn format(
@@ -136,6 +143,10 @@ impl Formatter {
                 Column::Delivery => match delivery_count {
                     Some(count) => line.extend(format!("Delivery:{count}").bytes()),
                     None => line.extend(b"Delivery:NOT_PRESENT"),
+                },
+                Column::Epoch => match record.leader_epoch {
+                    Some(epoch) => line.extend(format!("Epoch:{epoch}").bytes()),
+                    None => line.extend(b"Epoch:NOT_PRESENT"),
                 },
                 Column::Headers if record.content.headers.is_empty() => line.extend(b"NO_HEADERS"),
                 Column::Headers => {

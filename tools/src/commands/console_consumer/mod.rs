@@ -11,10 +11,11 @@ use clap::{ArgGroup, Args};
 use millrace_client::consumer::{Consumer, ConsumerSettings, Subscription};
 use millrace_client::partition::NamedPartition;
 use millrace_client::properties::ClientProperties;
+use millrace_engine::share::config::duration_ms;
 
 use self::printer::{Interruption, PrintArgs, Printer};
 use super::connection::{ConnectionArgs, REQUEST_TIMEOUT, ignore_unless};
-use super::error::{CommandError, invalid, print_error};
+use super::error::{CommandError, invalid, print_error, print_warning};
 use super::pattern;
 use crate::output::Output;
 
@@ -86,7 +87,12 @@ impl ConsumerArgs {
         let subscription = match (&self.include, self.partition) {
             (Some(include), _) => {
                 let pattern = pattern::whole_name(include)?;
-                Subscription::Matching(Box::new(move |name| pattern.is_match(name)))
+                Subscription::Matching(Box::new(move |name| {
+                    pattern
+                        .matches(name)
+                        .inspect_err(|it| print_warning(&it.to_string()))
+                        .unwrap_or(false)
+                }))
             }
             (None, Some(index)) => {
                 let default = if self.from_beginning { "earliest" } else { "latest" };
@@ -103,12 +109,13 @@ impl ConsumerArgs {
             }
             (None, None) => Subscription::Topic(topic),
         };
-        properties.override_with("auto.offset.reset", reset);
+        let age_ms = reset.as_deref().map(parse_reset_age).transpose()?.flatten();
+        properties.override_with("auto.offset.reset", reset.filter(|_| age_ms.is_none()));
         for key in ["client.rack", "group.instance.id", "interceptor.classes"] {
             ignore_unless(&mut properties, key, "");
         }
         ignore_unless(&mut properties, "partition.assignment.strategy", RANGE_ASSIGNOR);
-        let settings = ConsumerSettings::new(&mut properties)?;
+        let settings = ConsumerSettings::new(&mut properties)?.with_reset_age(age_ms);
         let cluster = self.connection.cluster("console-consumer", REQUEST_TIMEOUT, properties)?;
         Ok(Consumer::new(cluster, settings, subscription))
     }
@@ -147,12 +154,22 @@ impl ConsumerArgs {
     }
 }
 
+/// The milliseconds of `auto.offset.reset=by_duration:PT1H`, or `None` for the other strategies.
+fn parse_reset_age(text: &str) -> Result<Option<i64>, CommandError> {
+    match text.trim().strip_prefix("by_duration:").map(duration_ms) {
+        Some(None) => invalid(format!(
+            "auto.offset.reset={text} is invalid: expected a duration such as by_duration:P1DT2H"
+        )),
+        age_ms => Ok(age_ms.flatten()),
+    }
+}
+
 /// The group that `--group` or `group.id` names.
 fn take_group(
     flag: Option<&str>,
     properties: &mut ClientProperties,
 ) -> Result<Option<String>, CommandError> {
-    match (flag, properties.take("group.id")) {
+    match (flag.map(str::trim_ascii), properties.take_name("group.id")) {
         (Some(flag), Some(setting)) if flag != setting => {
             invalid(format!("--group {flag} and group.id={setting} do not match"))
         }

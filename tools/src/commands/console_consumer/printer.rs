@@ -24,8 +24,8 @@ pub(super) struct PrintArgs {
     /// Exit if no record arrives for this time.
     #[arg(long, value_name = "MS", allow_negative_numbers = true)]
     timeout_ms: Option<i64>,
-    /// What to print: print.timestamp, print.partition, print.offset, print.delivery, print.headers, print.key, print.value, key.separator,
-    /// line.separator, headers.separator, null.literal, or the deserializer of key, value or headers. Can be repeated.
+    /// What to print: print.timestamp, print.partition, print.offset, print.delivery, print.epoch, print.headers, print.key, print.value,
+    /// key.separator, line.separator, headers.separator, null.literal, or the deserializer of key, value or headers. Can be repeated.
     #[arg(long, visible_alias = "property", value_name = "NAME=VALUE")]
     formatter_property: Vec<String>,
     /// A properties file with the settings of --formatter-property.
@@ -67,10 +67,14 @@ pub(super) struct Printer<'p, 'o> {
 
 impl<'p, 'o> Printer<'p, 'o> {
     pub(super) fn new(args: &PrintArgs, out: &'p mut Output<'o>) -> Result<Self, CommandError> {
-        let mut format =
-            ClientProperties::load(args.formatter_config.as_deref(), &args.formatter_property)?;
-        format.override_with("key.deserializer", args.key_deserializer.as_ref());
-        format.override_with("value.deserializer", args.value_deserializer.as_ref());
+        // As in Kafka, --formatter-property takes precedence over these flags.
+        let flags = [("key", &args.key_deserializer), ("value", &args.value_deserializer)];
+        let pairs = flags.into_iter().filter_map(|(part, class)| {
+            let class = class.as_ref().filter(|class| !class.is_empty())?;
+            Some(format!("{part}.deserializer={class}"))
+        });
+        let pairs: Vec<_> = pairs.chain(args.formatter_property.iter().cloned()).collect();
+        let format = ClientProperties::load(args.formatter_config.as_deref(), &pairs)?;
         let formatter = Formatter::new(args.formatter.as_deref(), format)?;
         // Negative values mean no limit.
         let limit = |flag: Option<i64>| u64::try_from(flag?).ok();

@@ -1,11 +1,13 @@
 //! Splits a line into headers, key and value, like Kafka's `LineMessageReader`.
 
 use bytes::Bytes;
+use fancy_regex::Regex;
 use millrace_client::producer::ProducerRecord;
 use millrace_client::properties::ClientProperties;
-use regex_lite::Regex;
 
 use crate::commands::error::{CommandError, invalid};
+use crate::commands::line_settings::{skip_remaining, take_switch};
+use crate::commands::pattern;
 
 pub(super) struct LineFormat {
     /// `None` if lines have no key.
@@ -43,22 +45,19 @@ impl LineFormat {
         let [key_separator, headers_delimiter, headers_separator, headers_key_separator] =
             separators.map(|(_, text)| text);
         let format = Self {
-            key_separator: properties
-                .take_bool("parse.key")?
+            key_separator: take_switch(&mut properties, "parse.key")
                 .unwrap_or(false)
                 .then_some(key_separator),
-            headers_delimiter: properties
-                .take_bool("parse.headers")?
+            headers_delimiter: take_switch(&mut properties, "parse.headers")
                 .unwrap_or(false)
                 .then_some(headers_delimiter),
-            headers_separator: Regex::new(&headers_separator).or_else(|error| {
-                invalid(format!("headers.separator is an invalid regex: {error}"))
-            })?,
+            headers_separator: pattern::compile(&headers_separator)
+                .or_else(|error| invalid(format!("headers.separator: {error}")))?,
             headers_key_separator,
             null_marker,
-            ignores_errors: properties.take_bool("ignore.error")?.unwrap_or(false),
+            ignores_errors: take_switch(&mut properties, "ignore.error").unwrap_or(false),
         };
-        properties.refuse_remaining()?;
+        skip_remaining(properties, |key| key == "topic")?;
         Ok(format)
     }
 
@@ -90,7 +89,10 @@ impl LineFormat {
         number: u64,
     ) -> Result<Vec<(Bytes, Option<Bytes>)>, CommandError> {
         let text = String::from_utf8_lossy(headers);
-        let mut pairs: Vec<_> = self.headers_separator.split(&text).collect();
+        let pairs: Result<Vec<_>, _> = self.headers_separator.split(&text).collect();
+        let mut pairs = pairs.or_else(|error| {
+            invalid(format!("cannot split the headers on line number {number}: {error}"))
+        })?;
         // Java's `split` omits empty strings at the end.
         while !text.is_empty() && pairs.pop_if(|pair| pair.is_empty()).is_some() {}
         let header = |pair: &str| {

@@ -15,9 +15,13 @@ use millrace_client::properties::ClientProperties;
 use self::line_format::LineFormat;
 use self::lines::{InputLines, Line};
 use super::connection::{ConnectionArgs, REQUEST_TIMEOUT, ignore_unless};
-use super::error::{CommandError, print_error};
+use super::error::{CommandError, print_error, print_warning};
 use super::signals::is_interrupted;
 use crate::output::Output;
+
+/// The present and the earlier name of Kafka's class.
+const READERS: [&str; 2] =
+    ["org.apache.kafka.tools.LineMessageReader", "kafka.tools.ConsoleProducer$LineMessageReader"];
 
 #[derive(Args)]
 #[command(mut_arg("command_config", |flag| flag.visible_alias("producer.config")))]
@@ -67,6 +71,15 @@ pub(super) struct ProducerArgs {
     /// Sets metadata.max.age.ms.
     #[arg(long, value_name = "MS")]
     metadata_expiry_ms: Option<u64>,
+    /// Sets buffer.memory.
+    #[arg(long, value_name = "BYTES")]
+    max_memory_bytes: Option<u64>,
+    /// Has no effect, because the kernel sizes the buffer.
+    #[arg(long, hide = true)]
+    socket_buffer_size: Option<i32>,
+    /// Only Kafka's LineMessageReader is supported.
+    #[arg(long = "line-reader", value_name = "CLASS", value_parser = READERS, hide = true)]
+    _line_reader: Option<String>,
 }
 
 impl ProducerArgs {
@@ -134,10 +147,18 @@ impl ProducerArgs {
             ignore_unless(&mut properties, key, "");
         }
         ignore_unless(&mut properties, "partitioner.ignore.keys", "false");
-        properties.override_with("compression.type", self.compression_codec.as_ref());
+        if self.socket_buffer_size.is_some() {
+            print_warning("--socket-buffer-size has no effect: the kernel sizes the buffer");
+        }
+        let codec = self.compression_codec.as_deref();
+        properties.override_with(
+            "compression.type",
+            codec.map(|it| if it.is_empty() { "gzip" } else { it }),
+        );
         properties.override_with("acks", self.request_required_acks.as_ref());
         for (key, flag) in [
             ("batch.size", self.batch_size),
+            ("buffer.memory", self.max_memory_bytes),
             ("linger.ms", self.timeout),
             ("retries", self.message_send_max_retries),
             ("retry.backoff.ms", self.retry_backoff_ms),

@@ -7,6 +7,7 @@ pub(super) mod list;
 mod markers;
 pub(super) mod reset;
 mod reset_file;
+mod reset_time;
 
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -22,6 +23,7 @@ use millrace_engine::text::escape::escape;
 
 use self::args::{Action, CommonArgs};
 use super::error::{CommandError, exception, invalid};
+use super::java_values;
 use crate::output::Output;
 
 const TYPE: &str = "consumer";
@@ -35,7 +37,7 @@ pub(super) struct GroupsArgs {
     #[arg(long, conflicts_with_all = ["list", "describe", "delete"])]
     topic: Vec<String>,
     /// Reset all topics for which the group has offsets.
-    #[arg(long, conflicts_with_all = ["topic", "list", "describe", "delete", "delete_offsets"])]
+    #[arg(long, conflicts_with_all = ["topic", "delete", "delete_offsets"])]
     all_topics: bool,
     /// List the type. classic or consumer selects groups.
     #[arg(long = "type", value_name = "TYPE", num_args = 0..=1, default_missing_value = "")]
@@ -109,7 +111,7 @@ pub(super) fn parse_topics(
             topics.push(flag.clone());
             continue;
         };
-        for text in indexes.split(',') {
+        for text in java_values::split(indexes.trim_end_matches(':'), ',') {
             let index = text.parse().or_else(|_| {
                 invalid(format!("--topic {flag} has the invalid partition `{text}`"))
             })?;

@@ -5,13 +5,9 @@ use std::io::Write;
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
-use jiff::civil::DateTime;
-use jiff::tz::TimeZone;
-use jiff::{Span, SpanRelativeTo, Timestamp};
 use millrace::protocol::ErrorCode;
 use millrace_admin::groups::GroupKind;
 use millrace_admin::reset::{PartitionReset, ResetError, ResetTarget, partitions_of};
-use millrace_client::clock::unix_ms;
 use millrace_client::cluster::Cluster;
 use millrace_client::offsets::Offsets;
 use millrace_client::partition::NamedPartition;
@@ -20,14 +16,16 @@ use millrace_engine::codec::Str;
 use millrace_engine::text::escape::escape;
 use serde_json::json;
 
+use super::reset_time::{parse_time, parse_time_ago};
 use super::{parse_topics, print_failure, reset_file};
 use crate::commands::error::{CommandError, invalid, print_error, print_warning};
 use crate::commands::table::{self, Column};
 use crate::output::Output;
 
+const OTHER_ACTIONS: [&str; 4] = ["list", "describe", "delete", "delete_offsets"];
+
 #[derive(Args)]
-#[group(conflicts_with_all = ["list", "describe", "delete", "delete_offsets"])]
-#[command(group = ArgGroup::new("target"))]
+#[command(group = ArgGroup::new("target").conflicts_with_all(OTHER_ACTIONS))]
 pub(super) struct ResetArgs {
     /// Reset to the first record.
     #[arg(long, group = "target")]
@@ -54,26 +52,14 @@ pub(super) struct ResetArgs {
     #[arg(long, group = "target", value_name = "FILE")]
     from_file: Option<PathBuf>,
     /// Change the offsets.
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["list", "describe"])]
     execute: bool,
     /// Only print the new offsets.
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = OTHER_ACTIONS)]
     dry_run: bool,
     /// Print the new offsets as CSV.
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = OTHER_ACTIONS)]
     export: bool,
-}
-
-/// Returns milliseconds since 1970.
-fn parse_time(text: &str) -> Result<i64, jiff::Error> {
-    let in_utc = |_| TimeZone::UTC.to_timestamp(text.parse::<DateTime>()?);
-    Ok(text.parse::<Timestamp>().or_else(in_utc)?.as_millisecond())
-}
-
-/// Returns milliseconds since 1970.
-fn parse_time_ago(text: &str) -> Result<i64, jiff::Error> {
-    let duration = text.parse::<Span>()?.to_duration(SpanRelativeTo::days_are_24_hours())?;
-    Ok(unix_ms().saturating_sub(duration.as_millis() as i64))
 }
 
 /// What a command adds to [`ResetArgs`]: its kind of group, and its flags that select partitions.

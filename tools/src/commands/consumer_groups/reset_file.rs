@@ -53,12 +53,15 @@ pub(super) fn read(
 
 /// Only the group can contain a comma, so the line is split from its end.
 fn parse_line(line: &str, only_group: Option<&str>) -> Option<(String, NamedPartition, i64)> {
+    // Kafka allows one empty field at the end.
+    let line = line.trim_end();
+    let line = line.strip_suffix(',').or(line.strip_suffix(",\"\"")).unwrap_or(line);
     let mut fields = line.rsplitn(4, ',').map(str::trim).map(|field| {
         let quoted = field.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
         quoted.map_or_else(|| field.to_owned(), |text| text.replace("\"\"", "\""))
     });
     let (offset, index, topic) =
-        (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?, fields.next()?);
+        (fields.next()?.trim().parse().ok()?, fields.next()?.trim().parse().ok()?, fields.next()?);
     Some((
         fields.next().or(only_group.map(str::to_owned))?,
         NamedPartition { topic, index },
@@ -73,11 +76,22 @@ mod tests {
     #[test]
     fn exported_lines_are_read_back() {
         let partition = NamedPartition::new("a-topic-with-a-rather-long-name", 3);
-        for group in ["plain", "with, \"quotes\" "] {
+        for group in ["plain", "domain\\group", "with, \"quotes\" "] {
             let expected = Some((group.to_owned(), partition.clone(), 7));
             assert_eq!(parse_line(&format_line(Some(group), &partition, 7), None), expected);
             assert_eq!(parse_line(&format_line(None, &partition, 7), Some(group)), expected);
         }
         assert_eq!(parse_line("t,0,1", None), None);
+    }
+
+    #[test]
+    fn lines_can_have_padding_but_no_missing_numbers() {
+        for line in ["t,1,5,", "g,t,1,5, ", r#"t,+1,05,"""#, r#""t" ,"1"," 5 ""#] {
+            let expected = ("g".to_owned(), NamedPartition::new("t", 1), 5);
+            assert_eq!(parse_line(line, Some("g")), Some(expected), "{line}");
+        }
+        for line in ["t", "t,1", "t,1,", "g,t,1,", "t,,5", "t,1,null", "t,1,5,,", "t,1,5.0"] {
+            assert_eq!(parse_line(line, Some("g")), None, "{line}");
+        }
     }
 }

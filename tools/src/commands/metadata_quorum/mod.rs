@@ -20,6 +20,7 @@ use serde_json::json;
 
 use super::connection::AdminArgs;
 use super::error::{CommandError, invalid};
+use super::java_values::parse_uuid;
 use super::storage;
 use crate::output::Output;
 
@@ -58,7 +59,7 @@ struct RemoveArgs {
     #[arg(long, short = 'i', value_parser = clap::value_parser!(i32).range(0..), value_name = "ID")]
     controller_id: i32,
     /// Its directory id, as `describe` prints it.
-    #[arg(long, short = 'd', allow_hyphen_values = true, value_name = "ID")]
+    #[arg(long, short = 'd', value_parser = parse_uuid, allow_hyphen_values = true, value_name = "ID")]
     controller_directory_id: Uuid,
     /// Also remove its registration.
     #[arg(long)]

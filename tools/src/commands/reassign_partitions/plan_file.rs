@@ -6,9 +6,10 @@ use std::path::Path;
 use millrace_admin::text::join;
 use millrace_client::partition::NamedPartition;
 use millrace_engine::types::NodeId;
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
-use crate::commands::error::{CommandError, invalid};
+use crate::commands::error::{CommandError, invalid, print_warning};
 use crate::commands::json_file;
 
 const ANY_LOG_DIR: &str = "any";
@@ -19,7 +20,11 @@ const ANY_LOG_DIR: &str = "any";
 pub(super) struct PlanFile {
     #[serde(default = "first_version")]
     version: i32,
+    #[serde(default)]
     partitions: Vec<PlannedPartition>,
+    /// Without `flatten`, serde would also accept an array for the object.
+    #[serde(flatten, skip_serializing)]
+    _others: IgnoredAny,
 }
 
 #[derive(Deserialize, Serialize)]
@@ -36,7 +41,10 @@ struct PlannedPartition {
 struct TopicsFile {
     #[serde(default = "first_version")]
     version: i32,
+    #[serde(default)]
     topics: Vec<NamedTopic>,
+    #[serde(flatten)]
+    _others: IgnoredAny,
 }
 
 #[derive(Deserialize)]
@@ -71,6 +79,9 @@ pub(super) fn read_topics(path: &Path) -> Result<Vec<String>, CommandError> {
     let file: TopicsFile = json_file::read(path)?;
     check_version(file.version)?;
     let topics: Vec<_> = file.topics.into_iter().map(|it| it.topic).collect();
+    if topics.is_empty() {
+        print_warning(&format!("{} lists no `topics`", path.display()));
+    }
     let repeated = duplicates(&topics);
     if !repeated.is_empty() {
         let repeated = bracketed(repeated);
@@ -112,6 +123,8 @@ impl Plan {
         }
         if is_executed {
             file.check()?;
+        } else if file.partitions.is_empty() {
+            print_warning(&format!("{} lists no `partitions`", path.display()));
         }
         Ok(plan)
     }
@@ -135,7 +148,7 @@ impl Plan {
                 log_dirs: Some(dirs.collect()),
             }
         });
-        PlanFile { version: 1, partitions: partitions.collect() }
+        PlanFile { version: 1, partitions: partitions.collect(), _others: IgnoredAny }
     }
 }
 

@@ -4,6 +4,7 @@ use millrace_engine::record::control::{Voter, VoterEndpoint, VoterKey};
 use millrace_engine::types::Uuid;
 
 use crate::commands::error::{CommandError, invalid};
+use crate::commands::java_values::parse_uuid;
 
 /// Kafka reserves the directory ids below this one.
 const DIRECTORY_ID_MIN: Uuid = Uuid(100);
@@ -40,7 +41,7 @@ pub(super) fn parse(list: &str, listener: &str) -> Result<Vec<Voter>, CommandErr
 fn parse_one(text: &str, listener: &str) -> Option<Voter> {
     let (id, rest) = text.split_once('@')?;
     let (address, directory_id) = rest.rsplit_once(':')?;
-    let key = VoterKey { id: id.parse().ok()?, directory_id: directory_id.parse().ok()? };
+    let key = VoterKey { id: id.parse().ok()?, directory_id: parse_uuid(directory_id).ok()? };
     let endpoints = vec![endpoint(listener, address)?];
     (key.id >= 0 && key.directory_id >= DIRECTORY_ID_MIN).then(|| voter(key, endpoints))
 }

@@ -27,7 +27,7 @@ const STATES: [&str; 6] = ["Empty", "NotReady", "Stable", "Assigning", "Reconcil
 
 #[derive(Args)]
 #[command(group = ArgGroup::new("inputs").args(["input_topic", "all_input_topics"]).conflicts_with_all(["list", "describe", "delete"]))]
-#[command(group = ArgGroup::new("change").args(["delete", "execute"]))]
+#[command(group = ArgGroup::new("change").multiple(true).args(["delete", "execute"]))]
 #[command(mut_arg("reset_offsets", |flag| flag.requires("mode")))]
 #[command(mut_arg("delete_offsets", |flag| flag.requires("inputs")))]
 #[command(mut_arg("group", |flag| flag.help("The group, which is the application.id. Can be repeated")))]
@@ -44,7 +44,7 @@ pub(super) struct StreamsGroupsArgs {
     #[arg(long, value_name = "TOPIC", requires = "execute", conflicts_with_all = ["dry_run", "list", "describe", "delete", "delete_offsets"])]
     delete_internal_topic: Vec<String>,
     /// Also delete all repartition and changelog topics of the groups.
-    #[arg(long, requires = "change", conflicts_with = "delete_internal_topic")]
+    #[arg(long, requires = "change", conflicts_with_all = ["delete_internal_topic", "delete_offsets"])]
     delete_all_internal_topics: bool,
 }
 

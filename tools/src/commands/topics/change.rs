@@ -15,6 +15,7 @@ use millrace_client::request_error::{RequestError, check_error_code};
 
 use super::TopicsArgs;
 use crate::commands::error::{CommandError, invalid};
+use crate::commands::java_values::split;
 use crate::output::Output;
 
 /// How long to wait for all brokers to know of a change.
@@ -26,7 +27,7 @@ pub(super) fn create(
     out: &mut Output<'_>,
 ) -> Result<(), CommandError> {
     let name = args.topic.clone().unwrap_or_default();
-    let assignment = args.replica_assignment.as_deref().map(parse_assignment).transpose()?;
+    let assignment = assignment_of(args)?;
     let configs = args.config.iter().map(|pair| match pair.split_once('=') {
         Some((key, value)) => Ok((key.trim().to_owned(), value.trim().to_owned())),
         None => invalid(
@@ -72,7 +73,7 @@ pub(super) fn add_partitions(
     topics: &[String],
 ) -> Result<(), CommandError> {
     let count = args.partitions.unwrap_or_default();
-    let assignment = args.replica_assignment.as_deref().map(parse_assignment).transpose()?;
+    let assignment = assignment_of(args)?;
     let topic = |name: &String| {
         // The flag also lists the partitions that exist.
         let existing = cluster.last_metadata().partitions(name).len();
@@ -131,12 +132,16 @@ fn wait_for_brokers(cluster: &mut Cluster, topics: &[String], is_expected: impl 
     drop(waited);
 }
 
+fn assignment_of(args: &TopicsArgs) -> Result<Option<Vec<Vec<i32>>>, CommandError> {
+    args.replica_assignment.as_deref().filter(|it| !it.is_empty()).map(parse_assignment).transpose()
+}
+
 /// Parses `1:2,2:3`.
 fn parse_assignment(text: &str) -> Result<Vec<Vec<i32>>, CommandError> {
     let mut partitions: Vec<Vec<i32>> = Vec::new();
-    for (index, list) in text.split(',').enumerate() {
+    for (index, list) in split(text, ',').enumerate() {
         let Ok(brokers) =
-            list.split(':').map(|id| id.trim().parse()).collect::<Result<Vec<i32>, _>>()
+            split(list, ':').map(|id| id.trim().parse()).collect::<Result<Vec<i32>, _>>()
         else {
             return invalid(format!("`{list}` is not a list of broker ids such as 1:2:3"));
         };

@@ -137,8 +137,11 @@ pub(super) fn print(
         .retry(|cluster| cluster.with_any_broker(|client| client.config_entries(&resources)))?;
     // Kafka's tool does not ask for eligible leader replicas if it has an id.
     let named = if args.topic_id.is_some() { &[] } else { topics };
-    let states = cluster
-        .retry(|cluster| cluster.with_any_broker(|client| partition_states(client, named)))?;
+    let states = cluster.retry(|cluster| {
+        cluster.with_any_broker(|client| {
+            partition_states(client, named, args.partition_size_limit_per_response)
+        })
+    })?;
     let mut moving = Reassignments::new();
     cluster.retry_with_controller(|client| reassignments(client).map(|found| moving = found))?;
     for name in topics {
@@ -223,6 +226,7 @@ fn overrides(entries: &[DescribeConfigsResponseConfig]) -> Vec<(&str, Option<&st
 fn partition_states(
     client: &mut BlockingClient,
     topics: &[String],
+    response_partition_limit: i32,
 ) -> Result<PartitionStates, RequestError> {
     let mut states = PartitionStates::new();
     let mut request = DescribeTopicPartitionsRequest {
@@ -230,6 +234,7 @@ fn partition_states(
             .iter()
             .map(|name| DescribeTopicPartitionsRequestTopic { name: name.into() })
             .collect(),
+        response_partition_limit,
         ..Default::default()
     };
     while !request.topics.is_empty() {

@@ -12,7 +12,8 @@ use millrace_client::metadata::TopicSelection;
 use millrace_engine::text::escape::escape;
 
 use super::connection::{ADMIN_CLIENT_ID, ConnectionArgs, REQUEST_TIMEOUT};
-use super::error::{CommandError, invalid, message};
+use super::error::{CommandError, invalid, message, print_warning};
+use super::java_values::parse_uuid;
 use super::pattern;
 use crate::output::Output;
 
@@ -54,6 +55,12 @@ pub(super) struct TopicsArgs {
     /// A setting of the new topic. Can be repeated.
     #[arg(long, value_name = "NAME=VALUE", conflicts_with_all = ["list", "describe", "alter", "delete"])]
     config: Vec<String>,
+    /// Has no effect, as in Kafka.
+    #[arg(long, hide = true)]
+    delete_config: Vec<String>,
+    /// How many partitions --describe requests at a time.
+    #[arg(long, value_name = "COUNT", default_value_t = 2000, value_parser = clap::value_parser!(i32).range(1..))]
+    partition_size_limit_per_response: i32,
     /// Succeed if no topic matches.
     #[arg(long, conflicts_with_all = ["list", "create"])]
     if_exists: bool,
@@ -71,6 +78,9 @@ impl TopicsArgs {
     pub(super) fn run(&self, out: &mut Output<'_>) -> Result<ExitCode, CommandError> {
         if self.create && self.partitions.is_some() && self.replica_assignment.is_some() {
             return invalid("--create takes either --partitions or --replica-assignment");
+        }
+        if !self.delete_config.is_empty() {
+            print_warning("--delete-config has no effect: use the command configs");
         }
         let properties = self.connection.properties(&[])?;
         let cluster = &mut self.connection.cluster(ADMIN_CLIENT_ID, REQUEST_TIMEOUT, properties)?;
@@ -108,15 +118,20 @@ impl TopicsArgs {
     fn select(&self, cluster: &mut Cluster) -> Result<Vec<String>, CommandError> {
         let pattern = self.topic.as_deref().map(pattern::topic_list).transpose()?;
         cluster.retry(|cluster| cluster.refresh_metadata(TopicSelection::All))?;
-        let selected = cluster.last_metadata().topics.iter().filter(|(name, topic)| {
-            let is_named = match &self.topic_id {
-                Some(id) => topic.topic_id.to_string() == *id,
-                None => pattern.as_ref().is_none_or(|pattern| pattern.is_match(name)),
+        // The id 0 stands for none.
+        let id = self.topic_id.as_ref().filter(|id| !parse_uuid(id).is_ok_and(|id| id.is_zero()));
+        let mut names = Vec::new();
+        for (name, topic) in &cluster.last_metadata().topics {
+            let is_named = match (id, &pattern) {
+                (Some(id), _) => parse_uuid(id).is_ok_and(|id| id == topic.topic_id),
+                (None, Some(pattern)) => pattern.matches(name)?,
+                (None, None) => true,
             };
-            is_named && !(self.exclude_internal && topic.is_internal)
-        });
-        let names: Vec<_> = selected.map(|(name, _)| name.clone()).collect();
-        match (&self.topic_id, &self.topic) {
+            if is_named && !(self.exclude_internal && topic.is_internal) {
+                names.push(name.clone());
+            }
+        }
+        match (id, &self.topic) {
             _ if !names.is_empty() || self.list || self.if_exists => Ok(names),
             (Some(id), _) => invalid(format!("TopicId '{id}' does not exist as expected")),
             (_, Some(topic)) => invalid(format!("Topic '{topic}' does not exist as expected")),

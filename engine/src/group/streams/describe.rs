@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use super::call::{DescribedStreamsGroup, DescribedStreamsMember, EndpointPartitions};
 use super::group::{StreamsGroup, partition_count};
-use super::task::{Role, by_subtopology};
+use super::layout::Layout;
+use super::record::Endpoint;
+use super::task::{Role, Task, Tasks, by_subtopology, tasks_of};
 use crate::codec::Str;
 use crate::group::context::Context;
 
@@ -34,7 +36,34 @@ impl StreamsGroup {
         }
     }
 
-    pub(super) fn endpoints(&self, ctx: &Context<'_>) -> Vec<EndpointPartitions> {
+    /// The tasks of each member for the routing of queries. Clients hash keys by the number of active partitions in the map, so it has
+    /// every task: with its owner, or else its next owner, or else any member, which then refuses the queries.
+    fn routed_tasks(&self, layout: &Layout) -> Vec<(&Endpoint, Tasks)> {
+        let is_active = |task: &&Task| task.0 == Role::Active;
+        let (mut routed, mut placed) = (Vec::new(), Tasks::new());
+        for (_, member, target) in self.members() {
+            let next = target.iter().filter(|task| self.owners.get(*task) == 0);
+            let moving = member.current.revoking.keys().chain(next).filter(is_active);
+            let tasks: Tasks = member.current.assigned.keys().chain(moving).cloned().collect();
+            placed.extend(tasks.iter().filter(is_active).cloned());
+            routed.extend(member.profile.endpoint.as_ref().map(|endpoint| (endpoint, tasks)));
+        }
+        // A map without any partition tells clients that there is no assignment yet.
+        if let Some((_, first)) = routed.first_mut().filter(|_| !placed.is_empty()) {
+            for (id, range) in &layout.tasks {
+                let partitions: Vec<_> = (0..range.count).collect();
+                first.extend(
+                    tasks_of(Role::Active, id, &partitions).filter(|it| !placed.contains(it)),
+                );
+            }
+        }
+        routed
+    }
+
+    pub(super) fn endpoints(&self, layout: &Layout, ctx: &Context<'_>) -> Vec<EndpointPartitions> {
+        if self.own.members_with_endpoint == 0 {
+            return Vec::new();
+        }
         let parts = self.own.topology.iter().flat_map(|topology| &topology.subtopologies);
         let parts: BTreeMap<_, _> = parts.map(|part| (part.id.as_str(), part)).collect();
         // A topic with fewer partitions than others of its subtopology is not read by all tasks.
@@ -43,18 +72,17 @@ impl StreamsGroup {
             let partitions: Vec<_> = tasks.iter().copied().take_while(|it| *it < count).collect();
             (!partitions.is_empty()).then(|| (topic.clone(), partitions))
         };
-        let endpoints = self.members.values().filter_map(|member| {
-            let endpoint = member.profile.endpoint.clone()?;
+        let endpoints = self.routed_tasks(layout).into_iter().map(|(endpoint, routed)| {
             let [active, mut standby, warmup] = Role::ALL.map(|role| {
                 let mut topics = Vec::new();
-                for (id, tasks) in by_subtopology(member.current.assigned.keys(), role) {
+                for (id, tasks) in by_subtopology(&routed, role) {
                     let inputs = parts.get(&**id).into_iter().flat_map(|part| part.inputs());
                     topics.extend(inputs.filter_map(|topic| read_by(topic, &tasks)));
                 }
                 topics
             });
             standby.extend(warmup);
-            Some(EndpointPartitions { endpoint, active, standby })
+            EndpointPartitions { endpoint: endpoint.clone(), active, standby }
         });
         endpoints.collect()
     }

@@ -99,10 +99,14 @@ impl StreamsGroup {
         let reason = self.update_member(admission, ctx);
         self.note_reports(&member_id, call, ctx);
         self.update_epoch(reason.as_deref(), ctx);
+        let handover = |group: &Self| {
+            (group.target_epoch.epoch, group.members[&member_id].current.revoking.len())
+        };
+        let before = handover(self);
         let delay = self.update_target(ctx);
         self.renew_session(&member_id, ctx);
         let is_changed = self.reconcile(&member_id, call.owned.as_ref(), ctx);
-        if is_changed && self.members[&member_id].profile.endpoint.is_some() {
+        if (is_changed || handover(self) != before) && self.own.members_with_endpoint > 0 {
             self.own.note_endpoint_change();
         }
         let (layout, _) = self.own.layout(ctx);
@@ -124,7 +128,7 @@ impl StreamsGroup {
             assignment: (call.member_epoch == JOIN_EPOCH || is_changed || lacks_tasks)
                 .then(|| current.assigned.keys().cloned().collect()),
             endpoints_epoch: self.own.endpoints_epoch,
-            endpoints: lacks_endpoints.then(|| self.endpoints(ctx)),
+            endpoints: lacks_endpoints.then(|| self.endpoints(&layout, ctx)),
             missing_topics: layout.missing.clone(),
         };
         self.reply(&member_id, token, GroupReply::StreamsHeartbeat(Ok(reply)), ctx);

@@ -80,6 +80,38 @@ fn members_learn_the_endpoints_when_these_change() {
 }
 
 #[test]
+fn endpoints_have_each_partition_once_while_tasks_move() {
+    let mut host = Host::with_any(|config| config.streams.timing.assignment_interval_ms = 1_000);
+    let mut threads = ["a", "b", "c"].map(Thread::new);
+    for (thread, port) in threads.iter_mut().zip(80..) {
+        thread.fields.endpoint = Some(Endpoint { host: "app".into(), port });
+    }
+    host.step(&mut threads[0]);
+    host.advance(1_000);
+    let mut by_epoch = std::collections::BTreeMap::new();
+    let mut round = |host: &mut Host, threads: &mut [Thread]| {
+        for thread in threads {
+            let reply = host.step(thread);
+            let map = reply.endpoints.unwrap();
+            let orders =
+                map.iter().flat_map(|it| &it.active).filter(|it| it.0.as_str() == "orders");
+            let mut partitions: Vec<_> = orders.flat_map(|it| it.1.clone()).collect();
+            partitions.sort_unstable();
+            assert_eq!(partitions, [0, 1, 2, 3, 4, 5]);
+            assert_eq!(*by_epoch.entry(reply.endpoints_epoch).or_insert_with(|| map.clone()), map);
+        }
+    };
+    // Each member leaves within the assignment interval, so its tasks have no target at first.
+    for count in [3, 2] {
+        round(&mut host, &mut threads[..count]);
+        host.advance(1_000);
+        (0..4).for_each(|_| round(&mut host, &mut threads[..count]));
+        assert_eq!(host.application().state, GroupState::Stable);
+        host.stop(&threads[count - 1], -1);
+    }
+}
+
+#[test]
 fn a_shutdown_is_requested_until_the_group_is_empty() {
     let (mut host, mut threads) = (Host::new(), ["a", "b"].map(Thread::new));
     host.converge(&mut threads);

@@ -148,3 +148,50 @@ fn a_member_survives_a_source_topic_that_is_replaced_by_a_smaller_one() {
     host.converge(&mut threads);
     assert_eq!(threads[0].owned.len(), 2);
 }
+
+fn part(id: usize, sources: &[&str], read: &[(&str, i32)], written: &[&str]) -> Subtopology {
+    Subtopology {
+        id: id.to_string().into(),
+        source_topics: sources.iter().copied().map(Into::into).collect(),
+        repartition_sources: read.iter().map(|(name, count)| internal(name, *count)).collect(),
+        repartition_sinks: written.iter().copied().map(Into::into).collect(),
+        ..Default::default()
+    }
+}
+
+#[test]
+fn topics_are_created_as_by_the_classic_protocol_and_may_be_those_of_kafkas_coordinator() {
+    let mut join = part(1, &[], &[("a", 0), ("b", 0)], &[]);
+    join.copartition_groups
+        .push(CopartitionGroup { repartition_sources: vec![0, 1], ..Default::default() });
+    let fixed_elsewhere =
+        [part(0, &["orders"], &[], &["a", "b", "c"]), join, part(2, &[], &[("c", 1)], &[])];
+    let merge = [
+        part(0, &["users"], &[("a", 0)], &["b"]),
+        part(1, &["orders"], &[], &["a"]),
+        part(2, &[], &[("b", 0)], &[]),
+    ];
+    let two_writers = [
+        part(0, &["users"], &[], &["a"]),
+        part(1, &["orders"], &[], &["a"]),
+        part(2, &[], &[("a", 0)], &[]),
+    ];
+    for (parts, classic, of_kafka, neither) in [
+        (fixed_elsewhere, &[6, 6, 1][..], &[1, 1, 1][..], &[6, 1, 1][..]),
+        (merge, &[6, 6], &[6, 2], &[6, 3]),
+        (two_writers, &[6], &[2], &[3]),
+    ] {
+        let start_on = |existing: &[i32]| {
+            let mut host = Host::new();
+            host.grow_topic("users", Uuid(5), 2);
+            for ((name, count), id) in ["a", "b", "c"].iter().zip(existing).zip(10..) {
+                host.grow_topic(name, Uuid(id), *count);
+            }
+            host.step(&mut with_topology("a", |it| it.subtopologies = parts.to_vec()))
+        };
+        assert_eq!(counts(&start_on(&[])), classic);
+        assert_eq!(start_on(classic).statuses, []);
+        assert_eq!(start_on(of_kafka).statuses, []);
+        assert_eq!(codes(&start_on(neither)), [StatusCode::IncorrectlyPartitionedTopics]);
+    }
+}

@@ -16,6 +16,8 @@ pub const GROUP_VERSION: &str = "group.version";
 pub const ELR_VERSION: &str = "eligible.leader.replicas.version";
 /// The feature of share groups (KIP-932). Level 2 adds dead letters.
 pub const SHARE_VERSION: &str = "share.version";
+/// The level of [`SHARE_VERSION`] that adds dead letters.
+pub const LEVEL_DEAD_LETTERS: i16 = 2;
 /// The feature of streams groups (KIP-1071).
 pub const STREAMS_VERSION: &str = "streams.version";
 
@@ -60,7 +62,7 @@ impl Features {
     /// Whether share groups write dead letters (KIP-1191).
     #[must_use]
     pub fn has_dead_letters(&self) -> bool {
-        self.level(SHARE_VERSION) >= 2
+        self.level(SHARE_VERSION) >= LEVEL_DEAD_LETTERS
     }
 
     /// The level of `kraft.version`, which the other methods do not know.

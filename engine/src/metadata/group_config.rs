@@ -4,6 +4,8 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use super::configs::{ConfigMap, ConfigResource, Configs, ResourceKind};
+use super::features::{LEVEL_DEAD_LETTERS, SHARE_VERSION};
+use super::image::MetadataImage;
 
 /// The setting that names the dead-letter topic of a share group.
 pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
@@ -56,4 +58,36 @@ impl<'a> GroupOverrides<'a> {
     pub fn boolean(&self, name: &str) -> Option<bool> {
         self.text(name).map(|text| text.eq_ignore_ascii_case("true"))
     }
+}
+
+/// The topic that a value of [`DEAD_LETTER_TOPIC`] names.
+#[must_use]
+pub fn dead_letter_topic(value: &str) -> Option<&str> {
+    Some(value.trim_matches(|c| c <= ' ')).filter(|name| !name.is_empty())
+}
+
+/// Checks that a feature can be set to `level` without dropping records that should get dead letters.
+///
+/// # Errors
+/// With the reason and the remedy.
+pub fn check_dead_letters_kept(
+    image: &MetadataImage,
+    feature: &str,
+    level: i16,
+) -> Result<(), String> {
+    if feature != SHARE_VERSION || level >= LEVEL_DEAD_LETTERS || !image.features.has_dead_letters()
+    {
+        return Ok(());
+    }
+    let mut groups = image.configs.iter().filter(|(resource, values)| {
+        resource.kind == ResourceKind::GROUP
+            && values.get(DEAD_LETTER_TOPIC).is_some_and(|it| dead_letter_topic(it).is_some())
+    });
+    let Some((first, _)) = groups.next() else { return Ok(()) };
+    Err(format!(
+        "Groups with a dead-letter topic ({} in all, such as {:.255}) would drop the records that they give up. Delete their \
+         {DEAD_LETTER_TOPIC} first, or accept the loss with --unsafe.",
+        1 + groups.count(),
+        first.name
+    ))
 }

@@ -20,9 +20,12 @@ pub(super) async fn handle<E: Env>(
     request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
     let check = |resource: &AlterConfigsRequestResource| {
-        let added =
-            resource.configs.iter().map(|config| (config.name.as_str(), config.value.as_deref()));
-        check_resource(broker, context, (resource.resource_type, &resource.resource_name), added)
+        check_resource(
+            broker,
+            context,
+            (resource.resource_type, &resource.resource_name),
+            added(resource),
+        )
     };
     let checks: Vec<_> = request.resources.iter().map(check).collect();
     let valid = request.resources.iter().zip(&checks).filter(|(_, check)| check.is_ok());
@@ -54,6 +57,13 @@ pub(super) async fn handle<E: Env>(
         }
     });
     AlterConfigsResponse { responses: responses.collect(), ..AlterConfigsResponse::default() }
+}
+
+/// The values that a request sets.
+pub(super) fn added(
+    resource: &AlterConfigsRequestResource,
+) -> impl Iterator<Item = (&str, Option<&str>)> {
+    resource.configs.iter().map(|config| (config.name.as_str(), config.value.as_deref()))
 }
 
 pub(super) fn values_of(resource: &AlterConfigsRequestResource) -> ResourceValues {

@@ -12,13 +12,11 @@ use std::rc::Rc;
 
 use super::*;
 use crate::api::{RequestError, SERVED, dispatch, simulated_broker};
-use crate::cluster::controller_channel::ControllerChannel;
-use crate::cluster::forwarding::Controllers;
-use crate::metrics::Counters;
 use crate::protocol::ApiKey;
 use crate::protocol::frame::{SIZE_BYTES, request_frame};
 use crate::protocol::messages::{self as m, Request};
 use millrace_engine::codec::{Records, Str};
+use millrace_engine::metadata::group_config::DEAD_LETTER_TOPIC;
 use millrace_engine::types::{Nanos, Uuid};
 
 const TOPIC: &str = "orders";
@@ -219,7 +217,12 @@ fn logins() -> m::describe_configs::DescribeConfigsRequestResource {
 }
 
 fn alter(resource_type: i8) -> m::alter_configs::AlterConfigsRequestResource {
+    let config = m::alter_configs::AlterConfigsRequestConfig {
+        name: DEAD_LETTER_TOPIC.into(),
+        value: Some("dlq.new".into()),
+    };
     m::alter_configs::AlterConfigsRequestResource {
+        configs: Vec::from_iter((resource_type == 32).then_some(config)),
         resource_type,
         resource_name: TOPIC.into(),
         ..Default::default()
@@ -229,7 +232,15 @@ fn alter(resource_type: i8) -> m::alter_configs::AlterConfigsRequestResource {
 fn change(
     resource_type: i8,
 ) -> m::incremental_alter_configs::IncrementalAlterConfigsRequestResource {
+    let configs = alter(resource_type).configs.into_iter().map(|it| {
+        m::incremental_alter_configs::IncrementalAlterConfigsRequestConfig {
+            name: it.name,
+            value: it.value,
+            config_operation: 0,
+        }
+    });
     m::incremental_alter_configs::IncrementalAlterConfigsRequestResource {
+        configs: configs.collect(),
         resource_type,
         resource_name: TOPIC.into(),
         ..Default::default()
@@ -527,12 +538,7 @@ fn broker_that_cannot_enforce_acls_closes_connections() {
 #[test]
 fn broker_of_a_cluster_validates_its_settings_only_for_those_who_may_change_them() {
     with_client(|Client { client, authorizer }| async move {
-        let (shard, config) = (client.broker.client.clone(), client.broker.config.clone());
-        let channel = ControllerChannel::new(shard.env(), Vec::new(), "1".to_owned(), 100);
-        let mut broker = Broker::new(shard, config, "cluster", Counters::new(0));
-        broker.controllers = Some(Controllers::new(channel, 1));
-        broker.authorizer = Some(Box::new(authorizer.clone()));
-        let client = simulated_broker::Client::new(broker);
+        let client = client.forwarding(Some(Box::new(authorizer.clone())));
         let mut resource = change(4);
         resource.resource_name = "1".into();
         resource.configs.push(m::incremental_alter_configs::IncrementalAlterConfigsRequestConfig {

@@ -25,10 +25,11 @@ use millrace_engine::types::NodeId;
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
 use super::cordons::CordonChange;
+use super::incremental_alter_configs::authorize_dead_letter_topic;
 use super::{
     Broker, Outcome, RequestContext, RequestError, ResponseFuture, alter_configs, count_errors,
     create_partitions, create_topics, decode_body, delete_topics, elect_leaders,
-    incremental_alter_configs, loggers, respond,
+    incremental_alter_configs, loggers, respond, update_features,
 };
 use crate::cluster::forwarding::{Controllers, ForwardedClient};
 use crate::config::dynamic::ServerProperties;
@@ -392,7 +393,26 @@ fail_as_a_whole! {
     RemoveRaftVoterRequest RemoveRaftVoterResponse;
     UnregisterBrokerRequest UnregisterBrokerResponse;
     UnregisterControllerRequest UnregisterControllerResponse;
-    UpdateFeaturesRequest UpdateFeaturesResponse;
+}
+
+impl Forwarded for UpdateFeaturesRequest {
+    fn failed(&self, _version: i16, error: ApiError) -> UpdateFeaturesResponse {
+        let ApiError { code: error_code, message: error_message } = error;
+        UpdateFeaturesResponse { error_code, error_message, ..Default::default() }
+    }
+
+    fn take_rejected<E: Env>(
+        &mut self,
+        broker: &Broker<E>,
+        context: &RequestContext,
+    ) -> Option<Rejected<Self>> {
+        let error = update_features::check_before_forwarding(broker, context, self).err()?;
+        Some(Rejected {
+            response: self.failed(context.version(), error),
+            is_all: true,
+            merge: |_, _| {},
+        })
+    }
 }
 
 /// The resources whose settings the controllers validate. They accept any value for a broker, because only brokers know their settings.
@@ -420,7 +440,7 @@ fn validate_configs<E: Env>(broker: &Broker<E>, call: ControllerCall) -> Vec<Alt
 
 /// Implements [`Forwarded`] for a request with changes of configurations. `take_local` handles those that belong to this process.
 macro_rules! config_requests {
-    ($($request:ident $response:ident $resource:ident $call:ident $changes:path, $has_value:expr, $take_local:expr, $cordon:expr;)*) => {
+    ($($request:ident $response:ident $resource:ident $call:ident $module:ident::$changes:ident, $has_value:expr, $take_local:expr, $cordon:expr;)*) => {
         $(
             impl Forwarded for $request {
                 fn failed(&self, _version: i16, error: ApiError) -> $response {
@@ -453,7 +473,7 @@ macro_rules! config_requests {
                             && resource.configs.iter().all(|config| keys.insert(config.name.as_str()));
                         !(is_well_formed && VALIDATED_BY_CONTROLLERS.contains(&ResourceKind(resource.resource_type)))
                     });
-                    let (mut of_brokers, mut resources): (Vec<_>, Vec<_>) = checked.map($changes).partition(|it| {
+                    let (mut of_brokers, mut resources): (Vec<_>, Vec<_>) = checked.map($module::$changes).partition(|it| {
                         [ResourceKind::BROKER, ResourceKind::BROKER_LOGGER].contains(&ResourceKind(it.kind))
                     });
                     let mut errors = Vec::new();
@@ -470,10 +490,18 @@ macro_rules! config_requests {
                         let results = validate_configs(broker, call).into_iter();
                         errors.extend(results.map(|it| (it.kind, it.name, ApiError::from(&it.result))));
                     }
-                    for (kind, name, error) in errors {
-                        if error == ApiError::NONE {
-                            continue;
+                    // Kafka's controllers do not check the permissions for dead-letter topics.
+                    errors.retain(|(.., error)| *error != ApiError::NONE);
+                    let invalid: BTreeSet<_> = errors.iter().map(|(kind, name, _)| (*kind, name.clone())).collect();
+                    for resource in self.resources.iter().filter(|it| ResourceKind(it.resource_type) == ResourceKind::GROUP) {
+                        let key = (resource.resource_type, resource.resource_name.to_string());
+                        if !invalid.contains(&key)
+                            && let Err(denied) = authorize_dead_letter_topic(broker, context, &key.1, $module::added(resource))
+                        {
+                            errors.push((key.0, key.1, denied));
                         }
+                    }
+                    for (kind, name, error) in errors {
                         self.resources.retain(|r| r.resource_type != kind || *r.resource_name != *name);
                         responses.push($resource {
                             error_code: error.code,

@@ -9,9 +9,10 @@ use millrace_engine::metadata::configs::{ConfigResource, ResourceKind};
 use millrace_engine::metadata::controller::call::{
     ConfigChange, ConfigOp, IncrementalAlterConfigs, ResourceChanges,
 };
+use millrace_engine::metadata::group_config::{DEAD_LETTER_TOPIC, dead_letter_topic};
 
 use super::api_error::ApiError;
-use super::authorization::Operation;
+use super::authorization::{Operation, Resource};
 use super::cordons::CORDONED;
 use super::{Broker, RequestContext, loggers};
 use crate::config::definitions::{self, Definition};
@@ -31,10 +32,12 @@ pub(super) async fn handle<E: Env>(
         return IncrementalAlterConfigsResponse { responses: of_loggers, ..Default::default() };
     }
     let check = |resource: &IncrementalAlterConfigsRequestResource| {
-        let is_added = |op| matches!(ConfigOp::from_id(op), Some(ConfigOp::Set | ConfigOp::Append));
-        let added = resource.configs.iter().filter(|config| is_added(config.config_operation));
-        let added = added.map(|config| (config.name.as_str(), config.value.as_deref()));
-        check_resource(broker, context, (resource.resource_type, &resource.resource_name), added)
+        check_resource(
+            broker,
+            context,
+            (resource.resource_type, &resource.resource_name),
+            added(resource),
+        )
     };
     let checks: Vec<_> = request.resources.iter().map(check).collect();
     let valid = request.resources.iter().zip(&checks).filter(|(_, check)| check.is_ok());
@@ -72,6 +75,15 @@ pub(super) async fn handle<E: Env>(
     }
 }
 
+/// The values that a request sets or appends.
+pub(super) fn added(
+    resource: &IncrementalAlterConfigsRequestResource,
+) -> impl Iterator<Item = (&str, Option<&str>)> {
+    let is_added = |op| matches!(ConfigOp::from_id(op), Some(ConfigOp::Set | ConfigOp::Append));
+    let added = resource.configs.iter().filter(move |config| is_added(config.config_operation));
+    added.map(|config| (config.name.as_str(), config.value.as_deref()))
+}
+
 /// Checks that the client may change the configuration of a resource, and that the resource type is supported. `added` are the values that
 /// it sets or appends.
 pub(super) fn check_resource<'a, E: Env>(
@@ -86,6 +98,9 @@ pub(super) fn check_resource<'a, E: Env>(
         let message = "Log levels can only be changed with IncrementalAlterConfigs.";
         return Err(ApiError::with_message(ErrorCode::InvalidRequest, message));
     }
+    if kind == ResourceKind::GROUP {
+        return authorize_dead_letter_topic(broker, context, name, added);
+    }
     // Only a broker knows its directories.
     if kind == ResourceKind::BROKER && broker.controller.is_some() && !context.peer.is_forwarded {
         let image = broker.image();
@@ -97,6 +112,39 @@ pub(super) fn check_resource<'a, E: Env>(
         }) {
             let message = "A controller can only remove directories from cordoned.log.dirs. Send the request to the broker.";
             return Err(ApiError::with_message(ErrorCode::InvalidConfig, message));
+        }
+    }
+    Ok(())
+}
+
+/// Brokers write dead letters and create their topic with their own permissions, so the client that names it must be allowed to do the
+/// same. `Create` is needed even if brokers do not create such topics, because that setting can change and differ between them.
+pub(super) fn authorize_dead_letter_topic<'a, E: Env>(
+    broker: &Broker<E>,
+    context: &RequestContext,
+    group: &str,
+    added: impl Iterator<Item = (&'a str, Option<&'a str>)>,
+) -> Result<(), ApiError> {
+    let image = broker.image();
+    let current =
+        image.configs.get(&ConfigResource { kind: ResourceKind::GROUP, name: group.into() });
+    let current = current.and_then(|values| dead_letter_topic(values.get(DEAD_LETTER_TOPIC)?));
+    let named = added.filter(|(key, _)| *key == DEAD_LETTER_TOPIC);
+    for topic in named.filter_map(|(_, value)| dead_letter_topic(value?)) {
+        // Others must not learn the current topic from the error.
+        broker.authorize(context, Operation::AlterConfigs, Resource::Group(group))?;
+        if Some(topic) == current {
+            continue;
+        }
+        let denied = |code| {
+            let message = format!(
+                "{DEAD_LETTER_TOPIC} needs Write on the topic, and Create if it does not exist."
+            );
+            ApiError::with_message(code, message)
+        };
+        broker.authorize(context, Operation::Write, Resource::Topic(topic)).map_err(denied)?;
+        if image.topics.by_name(topic).is_none() {
+            broker.authorize_topic_creation(context, topic).map_err(denied)?;
         }
     }
     Ok(())

@@ -318,7 +318,8 @@ served! {
     delete_acls DeleteAclsRequest [Alter Cluster],
     describe_configs DescribeConfigsRequest
         [DescribeConfigs Cluster, DescribeConfigs Group, DescribeConfigs Topic, Describe Cluster],
-    alter_configs AlterConfigsRequest [AlterConfigs Cluster, AlterConfigs Group, AlterConfigs Topic],
+    alter_configs AlterConfigsRequest
+        [AlterConfigs Cluster, AlterConfigs Group, AlterConfigs Topic, Create Cluster, Create Topic, Write Topic],
     alter_replica_log_dirs AlterReplicaLogDirsRequest [Alter Cluster],
     describe_log_dirs DescribeLogDirsRequest [Describe Cluster],
     sasl_authenticate SaslAuthenticateRequest [],
@@ -330,7 +331,7 @@ served! {
     delete_groups DeleteGroupsRequest [Delete Group],
     elect_leaders ElectLeadersRequest [Alter Cluster],
     incremental_alter_configs IncrementalAlterConfigsRequest
-        [AlterConfigs Cluster, AlterConfigs Group, AlterConfigs Topic],
+        [AlterConfigs Cluster, AlterConfigs Group, AlterConfigs Topic, Create Cluster, Create Topic, Write Topic],
     alter_partition_reassignments AlterPartitionReassignmentsRequest [Alter Cluster],
     list_partition_reassignments ListPartitionReassignmentsRequest [Describe Cluster],
     offset_delete OffsetDeleteRequest [Delete Group, Read Topic],

@@ -18,6 +18,8 @@ use millrace_engine::types::Nanos;
 
 use super::authorization::Authorizer;
 use super::{Broker, Outcome, Peer, Principal, dispatch};
+use crate::cluster::controller_channel::ControllerChannel;
+use crate::cluster::forwarding::Controllers;
 use crate::config::{BrokerConfig, HostEnvironment, load};
 use crate::metrics::Counters;
 use crate::protocol::frame::{SIZE_BYTES, request_frame};
@@ -38,6 +40,16 @@ pub struct Client {
 }
 
 impl Client {
+    /// A client of a broker with the same metadata, which forwards requests to controllers that never answer.
+    pub(crate) fn forwarding(&self, authorizer: Option<Box<dyn Authorizer>>) -> Self {
+        let (shard, config) = (self.broker.client.clone(), self.broker.config.clone());
+        let channel = ControllerChannel::new(shard.env(), Vec::new(), "1".to_owned(), 100);
+        let mut broker = Broker::new(shard, config, "cluster", Counters::new(0));
+        broker.controllers = Some(Controllers::new(channel, 1));
+        broker.authorizer = authorizer;
+        Self::new(broker)
+    }
+
     /// An anonymous client of this broker.
     pub fn new(broker: Broker<SimEnv>) -> Self {
         let peer = Rc::new(Peer::new(None, "PLAINTEXT".into(), Some(Principal::ANONYMOUS)));

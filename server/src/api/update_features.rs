@@ -5,12 +5,14 @@
 
 use millrace_engine::io::Env;
 use millrace_engine::metadata::controller::call::{FeatureUpdate, StoreFeature, UpdateFeatures};
-use millrace_engine::metadata::features::KRAFT_VERSION;
+use millrace_engine::metadata::features::{KRAFT_VERSION, SHARE_VERSION};
+use millrace_engine::metadata::group_config::check_dead_letters_kept;
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
 use crate::error_mapping::ToErrorCode;
+use crate::protocol::ErrorCode;
 use crate::protocol::messages::update_features::{
     UpdateFeaturesRequestFeatureUpdate, UpdateFeaturesResponseFeature,
 };
@@ -57,11 +59,7 @@ async fn update<E: Env>(
     let update = |update: &UpdateFeaturesRequestFeatureUpdate| FeatureUpdate {
         name: update.feature.to_string(),
         level: update.max_version_level,
-        upgrade_type: match (context.version(), update.allow_downgrade) {
-            (0, true) => SAFE_DOWNGRADE,
-            (0, false) => UPGRADE,
-            _ => update.upgrade_type,
-        },
+        upgrade_type: upgrade_type(context, update),
     };
     // A quorum always has this level.
     let is_change = |update: &&UpdateFeaturesRequestFeatureUpdate| {
@@ -77,4 +75,30 @@ async fn update<E: Env>(
         let message = format!("No feature was updated, because one update is invalid: {error}");
         ApiError::with_message(error.error_code(), message)
     })
+}
+
+fn upgrade_type(context: &RequestContext, update: &UpdateFeaturesRequestFeatureUpdate) -> i8 {
+    match (context.version(), update.allow_downgrade) {
+        (0, true) => SAFE_DOWNGRADE,
+        (0, false) => UPGRADE,
+        _ => update.upgrade_type,
+    }
+}
+
+/// Refuses a safe downgrade that would drop dead letters, which Kafka's controllers would accept.
+pub(super) fn check_before_forwarding<E: Env>(
+    broker: &Broker<E>,
+    context: &RequestContext,
+    request: &UpdateFeaturesRequest,
+) -> Result<(), ApiError> {
+    // The last update of a feature counts.
+    let update = request.feature_updates.iter().rfind(|it| it.feature == *SHARE_VERSION);
+    if let Some(update) = update.filter(|it| upgrade_type(context, it) == SAFE_DOWNGRADE)
+        && let Err(reason) =
+            check_dead_letters_kept(&broker.image(), SHARE_VERSION, update.max_version_level)
+    {
+        broker.authorize(context, Operation::Alter, Resource::Cluster)?;
+        return Err(ApiError::with_message(ErrorCode::InvalidUpdateVersion, reason));
+    }
+    Ok(())
 }

@@ -13,7 +13,7 @@ use super::write_batch::WriteBatch;
 use super::{Controller, STRING_BYTES_MAX};
 use crate::metadata::broker_config::{BrokerOverrides, ConfigUpdates, ResourceConfigError};
 use crate::metadata::configs::{ConfigMap, ConfigResource, ResourceKind};
-use crate::metadata::group_config::DEAD_LETTER_TOPIC;
+use crate::metadata::group_config::{DEAD_LETTER_TOPIC, dead_letter_topic};
 use crate::metadata::{record, support};
 use crate::topic_config::value::ConfigType;
 use crate::topic_config::{self, TopicConfig, TopicConfigError};
@@ -325,7 +325,7 @@ fn check_dead_letters(
 ) -> Result<(), ControllerError> {
     let topic = changes.get(DEAD_LETTER_TOPIC).and_then(Option::as_deref);
     if resource.kind != ResourceKind::GROUP
-        || topic.is_none_or(|name| name.trim_ascii().is_empty())
+        || topic.and_then(dead_letter_topic).is_none()
         || batch.image().features.has_dead_letters()
     {
         return Ok(());

@@ -8,6 +8,7 @@ use super::error::ControllerError;
 use super::write_batch::WriteBatch;
 use crate::metadata::MetadataImage;
 use crate::metadata::features::{ELR_VERSION, KRAFT_VERSION, METADATA_VERSION};
+use crate::metadata::group_config::check_dead_letters_kept;
 use crate::metadata::record::{self, FeatureRange, LEVEL_CONTROLLERS, LEVEL_ELR, MetadataRecord};
 
 const UPGRADE: i8 = 1;
@@ -113,6 +114,9 @@ impl Controller {
         }
         if local.is_none() {
             return Err(format!("Feature {name} not found."));
+        }
+        if *upgrade_type == SAFE_DOWNGRADE {
+            check_dead_letters_kept(image, name, *level)?;
         }
         if name == ELR_VERSION && *level > 0 && metadata_version < LEVEL_ELR {
             return Err(format!(

@@ -107,9 +107,12 @@ impl<E: Env> Authorizer for StandardAuthorizer<E> {
         let Some(alias) = client.alias().filter(|_| !self.config.super_users.contains(user)) else {
             return false;
         };
+        // The broker itself checks the permissions for a dead-letter topic.
+        let alters_configs = matches!(api, ApiKey::AlterConfigs | ApiKey::IncrementalAlterConfigs);
         let concerns_api = |entry: &AccessControlEntry| {
             permissions(api).iter().any(|(operation, kind)| {
                 kind.code() == entry.resource_type
+                    && (!alters_configs || *operation == Operation::AlterConfigs)
                     && [acl::ALL, *operation as i8].contains(&entry.operation)
             })
         };

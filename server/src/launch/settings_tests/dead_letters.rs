@@ -1,11 +1,18 @@
 //! Dead letters (KIP-1191), from the settings to the records in their topic.
 
+use std::cell::Cell;
+use std::rc::Rc;
+
 use millrace_engine::io::Env;
+use millrace_engine::metadata::group_config::DEAD_LETTER_TOPIC;
 use millrace_engine::record::batches::RecordBatches;
 use millrace_engine::record::builder::{BatchOptions, single_record};
 
 use super::share_member::{Member, REJECT, RELEASE};
-use super::{Client, GROUP, TOPIC, batch, with_broker};
+use super::{Client, GROUP, Sim, TOPIC, batch, code, run_with_authorizer, with_broker};
+use crate::api::Peer;
+use crate::api::authorization::{Authorizer, Operation, Resource};
+use crate::protocol::ErrorCode;
 use crate::protocol::messages as m;
 
 const DEAD: &str = "dlq.orders";
@@ -107,5 +114,82 @@ fn deleted_and_large_records_do_not_hold_up_later_dead_letters() {
         client.set((2, DEAD), "max.message.bytes=500").await;
         client.set((2, DEAD), OPT_IN).await;
         assert_eq!(values(&client).await, ["null", "vv", "null", "vvv"]);
+    });
+}
+
+#[test]
+fn only_an_unsafe_downgrade_drops_dead_letters() {
+    with_broker("", |client| async move {
+        let (safe, not_safe) = (2, 3);
+        start(&client, "").await;
+        for (client, level) in [(&client, 0), (&client, 1), (&client.forwarding(None), 1)] {
+            let refusal = client.update_share_version(level, safe).await;
+            assert_eq!(code(refusal.error_code), ErrorCode::InvalidUpdateVersion);
+            assert!(refusal.error_message.unwrap().contains(GROUP));
+        }
+        assert_eq!(client.update_share_version(1, not_safe).await.error_code, 0);
+        client.set_share_version(2).await;
+        client.set((32, GROUP), "errors.deadletterqueue.topic.name=").await;
+        assert_eq!(client.update_share_version(1, safe).await.error_code, 0);
+    });
+}
+
+/// Denies one operation on the cluster and on dead-letter topics.
+#[derive(Clone, Default)]
+struct Denial(Rc<Cell<Option<Operation>>>);
+
+impl Authorizer for Denial {
+    fn is_allowed(&self, _: &Peer, operation: Operation, resource: Resource<'_>) -> bool {
+        self.0.get() != Some(operation)
+            || !(resource == Resource::Cluster || resource.name().starts_with("dlq."))
+    }
+}
+
+/// Names the dead-letter topic with both APIs.
+async fn name_topic(client: &Client, topic: &str) -> [ErrorCode; 2] {
+    let config = m::alter_configs::AlterConfigsRequestConfig {
+        name: DEAD_LETTER_TOPIC.into(),
+        value: Some(topic.into()),
+    };
+    let resources = vec![m::alter_configs::AlterConfigsRequestResource {
+        resource_type: 32,
+        resource_name: GROUP.into(),
+        configs: vec![config],
+    }];
+    let whole = client.send(&m::AlterConfigsRequest { resources, validate_only: true }).await;
+    let (incremental, _) =
+        client.alter_resource((32, GROUP), 0, DEAD_LETTER_TOPIC, Some(topic)).await;
+    [code(whole.responses[0].error_code), incremental]
+}
+
+#[test]
+fn naming_a_dead_letter_topic_needs_permissions_and_keeping_it_does_not() {
+    let denial = Denial::default();
+    run_with_authorizer(&Sim::new(1), "", Some(Box::new(denial.clone())), |client| async move {
+        client.set_share_version(2).await;
+        client.create_topic(DEAD).await;
+        client.set((2, DEAD), OPT_IN).await;
+        let member = Member::start(&client, COPY).await;
+        for (operation, topic) in [
+            (Operation::Write, DEAD),
+            (Operation::Write, " dlq.orders\u{1}"),
+            (Operation::Create, "dlq.new"),
+        ] {
+            denial.0.set(Some(operation));
+            for client in [&client, &client.forwarding(Some(Box::new(denial.clone())))] {
+                assert_eq!(
+                    name_topic(client, topic).await,
+                    [ErrorCode::TopicAuthorizationFailed; 2]
+                );
+            }
+        }
+        assert_eq!(name_topic(&client, DEAD).await, [ErrorCode::None; 2], "it exists");
+        denial.0.set(Some(Operation::Write));
+        assert_eq!(name_topic(&client, DEAD).await, [ErrorCode::None; 2], "it is unchanged");
+        client.produce(batch(-1, 1)).await;
+        assert_eq!(member.fetch().await, [0]);
+        member.acknowledge(0, 0, REJECT).await;
+        assert_eq!(values(&client).await, ["v"]);
+        assert_eq!(name_topic(&client, "").await, [ErrorCode::None; 2]);
     });
 }

@@ -110,16 +110,27 @@ impl Client {
         assert_eq!(result, (ErrorCode::None, String::new()), "{setting}");
     }
 
-    pub(super) async fn set_share_version(&self, max_version_level: i16) {
+    pub(super) async fn set_share_version(&self, level: i16) {
+        assert_eq!(
+            self.update_share_version(level, if level == 0 { 2 } else { 1 }).await.error_code,
+            0
+        );
+    }
+
+    pub(super) async fn update_share_version(
+        &self,
+        max_version_level: i16,
+        upgrade_type: i8,
+    ) -> m::UpdateFeaturesResponse {
         let update = m::update_features::UpdateFeaturesRequestFeatureUpdate {
             feature: "share.version".into(),
             max_version_level,
-            upgrade_type: if max_version_level == 0 { 2 } else { 1 },
+            upgrade_type,
             ..Default::default()
         };
         let request =
             m::UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() };
-        assert_eq!(self.send(&request).await.error_code, 0);
+        self.send(&request).await
     }
 
     /// Fetches a partition from offset 0.

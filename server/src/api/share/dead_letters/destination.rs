@@ -13,7 +13,7 @@ use crate::api::leader::Leader;
 use crate::api::{Broker, auto_create};
 use crate::protocol::ErrorCode;
 
-/// Without this setting, a user that may configure a group could write to any topic.
+/// The setting with which a topic takes dead letters.
 const OPT_IN: &str = "errors.deadletterqueue.group.enable";
 
 /// A partition of a dead-letter topic.

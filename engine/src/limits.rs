@@ -233,6 +233,8 @@ pub const MARKER_RETRY_MS_MAX: u64 = 500;
 /// Calls that wait for a coordinator to be loaded. Further calls are rejected with a retriable error.
 pub const LOADING_CALLS_MAX: usize = 10_000;
 
+/// The estimated memory of a share partition in its share coordinator, without its ranges of offsets. Bytes.
+pub const SHARE_STATE_BYTES: usize = 256;
 /// The ranges of offsets that a share coordinator stores for one share partition. Their snapshot has 1 MB.
 pub const SHARE_STATE_BATCHES_MAX: usize = 50_000;
 

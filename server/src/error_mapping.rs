@@ -127,6 +127,7 @@ impl ToErrorCode for StateError {
     fn error_code(&self) -> ErrorCode {
         match self {
             StateError::Invalid(_) | StateError::Uninitialized => ErrorCode::InvalidRequest,
+            StateError::Memory(_) => ErrorCode::GroupMaxSizeReached,
             StateError::FencedLeaderEpoch => ErrorCode::FencedLeaderEpoch,
             StateError::FencedStateEpoch => ErrorCode::FencedStateEpoch,
             StateError::UnknownPartition => ErrorCode::UnknownTopicOrPartition,
@@ -181,7 +182,9 @@ impl ToErrorCode for GroupError {
             GroupError::FencedInstanceId => ErrorCode::FencedInstanceId,
             GroupError::IllegalGeneration => ErrorCode::IllegalGeneration,
             GroupError::RebalanceInProgress => ErrorCode::RebalanceInProgress,
-            GroupError::GroupMaxSizeReached => ErrorCode::GroupMaxSizeReached,
+            GroupError::GroupMaxSizeReached | GroupError::Memory(_) => {
+                ErrorCode::GroupMaxSizeReached
+            }
             // Like in Kafka: the state of the group could not be stored.
             GroupError::GroupTooLarge => ErrorCode::UnknownServerError,
             GroupError::GroupIdNotFound

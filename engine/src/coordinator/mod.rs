@@ -3,6 +3,7 @@
 //! A [`Coordinator`] does no I/O. It returns [`Action`]s, and the [`CoordinatorRuntime`] that hosts it appends the
 //! records, replays them when the partition is opened, and releases replies when the records are committed.
 
+pub mod budget;
 mod encoding;
 mod markers;
 mod runtime;

@@ -77,6 +77,34 @@ typed_calls! {
 }
 
 impl GroupCall {
+    /// The groups whose size the call can change.
+    pub(super) fn resized_groups(&self) -> &[String] {
+        std::slice::from_ref(match self {
+            Self::Join(call) => &call.group_id,
+            Self::Sync(call) => &call.group_id,
+            Self::Leave(call) => &call.group_id,
+            Self::OffsetCommit(call) => &call.group_id,
+            Self::ConsumerHeartbeat(call) => &call.group_id,
+            Self::ResolvePatterns(call) => &call.group_id,
+            Self::StreamsHeartbeat(call) => &call.group_id,
+            Self::ShareHeartbeat(call) => &call.group_id,
+            Self::ShareAlterOffsets(call) => &call.group_id,
+            Self::ShareDeleteOffsets(call) => &call.group_id,
+            Self::ShareReport(call) => &call.group_id,
+            Self::TxnOffsetCommit(call) => &call.commit.group_id,
+            Self::Delete(call) => return &call.group_ids,
+            Self::Heartbeat(_)
+            | Self::OffsetFetch(_)
+            | Self::OffsetDelete(_)
+            | Self::Describe(_)
+            | Self::List(_)
+            | Self::ConsumerDescribe(_)
+            | Self::StreamsDescribe(_)
+            | Self::ShareDescribe(_)
+            | Self::SharePartitions(_) => return &[],
+        })
+    }
+
     /// Whether the call only stores something, so that it can be refused while the disk is full.
     #[must_use]
     pub fn is_write(&self) -> bool {

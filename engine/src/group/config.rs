@@ -1,6 +1,7 @@
 //! Settings of the group coordinator.
 
 use super::assignor::Assignor;
+use crate::coordinator::budget::StateBudget;
 
 /// Settings of the group coordinator. The defaults are Kafka's, and each comment names Kafka's setting.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,6 +26,8 @@ pub struct GroupConfig {
     pub commit_timeout_ms: u64,
     /// `max.message.bytes` of `__consumer_offsets`.
     pub batch_bytes_max: usize,
+    /// `millrace.group.memory.bytes`, which share coordinators use too.
+    pub budget: StateBudget,
     /// `group.consumer.*`.
     pub consumer: ConsumerGroupConfig,
     /// `group.streams.*`.
@@ -46,6 +49,7 @@ impl Default for GroupConfig {
             offsets_retention_check_ms: 600_000,
             commit_timeout_ms: 5_000,
             batch_bytes_max: 1_048_588,
+            budget: StateBudget::default(),
             consumer: ConsumerGroupConfig::default(),
             streams: StreamsGroupConfig::default(),
             share: ShareGroupConfig::default(),

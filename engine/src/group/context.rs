@@ -5,7 +5,8 @@ use std::sync::Arc;
 use super::in_flight::{InFlightAppends, OnCommit};
 use super::rebalances::RebalanceLog;
 use super::timers::Timers;
-use super::{GroupConfig, GroupReply, MemberTiming};
+use super::{GroupConfig, GroupError, GroupReply, MemberTiming};
+use crate::coordinator::budget::Growth;
 use crate::coordinator::{Action, CoordinatorRecord, ProducerIdAndEpoch, Token};
 use crate::metadata::MetadataImage;
 use crate::metadata::group_config::GroupOverrides;
@@ -28,6 +29,8 @@ pub(super) struct Context<'a> {
     pub(super) timers: &'a mut Timers,
     pub(super) appends: &'a mut InFlightAppends,
     pub(super) rebalances: &'a mut RebalanceLog,
+    /// Whether the group of this call did not exist before it.
+    pub(super) is_new_group: bool,
     actions: &'a mut Vec<Action<GroupReply>>,
     /// Index in `actions` of the last append of this call.
     last_append: Option<usize>,
@@ -41,7 +44,28 @@ impl<'a> Context<'a> {
         rebalances: &'a mut RebalanceLog,
         actions: &'a mut Vec<Action<GroupReply>>,
     ) -> Self {
-        Self { clock, config, metadata, timers, appends, rebalances, actions, last_append: None }
+        Self {
+            clock,
+            config,
+            metadata,
+            timers,
+            appends,
+            rebalances,
+            is_new_group: false,
+            actions,
+            last_append: None,
+        }
+    }
+
+    /// Checks that there is memory for `bytes` more. This must precede all changes of the call.
+    pub(super) fn check_room(
+        &self,
+        group_id: &str,
+        growth: Growth,
+        bytes: usize,
+    ) -> Result<(), GroupError> {
+        let growth = if self.is_new_group { Growth::NewGroup } else { growth };
+        Ok(self.config.budget.check(group_id, growth, bytes)?)
     }
 
     /// The timing of a group, whose own settings begin with `kind`. They may date from a time when the broker had other bounds.

@@ -20,6 +20,7 @@ use super::{
     GroupCall, GroupConfig, GroupError, GroupId, GroupRecordError, GroupReply, Groups, admin,
     expiration, membership, share_calls,
 };
+use crate::coordinator::budget::Charge;
 use crate::coordinator::{Action, Coordinator, Token};
 use crate::metadata::MetadataImage;
 use crate::metadata::delta::MetadataDelta;
@@ -53,6 +54,9 @@ pub struct GroupCoordinator {
     pub(super) timers: Timers,
     pub(super) rebalances: RebalanceLog,
     appends: InFlightAppends,
+    /// The sum of [`Group::bytes`], once the groups are loaded.
+    group_bytes: usize,
+    charge: Charge,
 }
 
 impl Coordinator for GroupCoordinator {
@@ -100,6 +104,7 @@ impl Coordinator for GroupCoordinator {
         self.resume(clock, actions);
         let (groups, _, mut ctx) = self.split_context(clock, actions);
         groups.values_mut().filter_map(Share::select).for_each(|group| group.on_loaded(&mut ctx));
+        self.measure_all();
         // Topics may have been deleted while this coordinator was not loaded anywhere.
         let is_deleted = |(name, id): &(String, TopicId)| {
             let current = metadata.topics.id_of(name);
@@ -132,6 +137,7 @@ impl Coordinator for GroupCoordinator {
                     Group::Share(group) => group.on_topics_changed(&changed, &mut ctx),
                 }
             }
+            self.measure_all();
         }
         let deleted = delta.topics_deleted().map(|topic| (topic.name.to_string(), topic.id));
         let deleted: Vec<_> = deleted.collect();
@@ -142,6 +148,7 @@ impl Coordinator for GroupCoordinator {
 
     fn on_marker(&mut self, producer_id: ProducerId, is_commit: bool) {
         self.offsets.on_marker(producer_id, is_commit, &mut self.appends);
+        self.update_charge();
     }
 
     fn call(
@@ -151,7 +158,11 @@ impl Coordinator for GroupCoordinator {
         call: GroupCall,
         actions: &mut Vec<Action<GroupReply>>,
     ) {
+        let resized: BTreeSet<_> = call.resized_groups().iter().cloned().collect();
+        let measure = |all: &Self| resized.iter().map(|id| all.bytes_of(id)).sum::<usize>();
+        let before = measure(self);
         let (groups, offsets, mut ctx) = self.split_context(clock, actions);
+        ctx.is_new_group = before == 0;
         let ctx = &mut ctx;
         match call {
             GroupCall::Join(call) => membership::join(groups, offsets, &call, token, ctx),
@@ -202,6 +213,7 @@ impl Coordinator for GroupCoordinator {
             GroupCall::List(call) => admin::list(groups, &call, token, ctx),
             GroupCall::Delete(call) => admin::delete(groups, offsets, call.group_ids, token, ctx),
         }
+        self.resize(before, measure(self));
         self.schedule_expiration(clock.monotonic);
     }
 
@@ -217,6 +229,7 @@ impl Coordinator for GroupCoordinator {
         for (token, reply) in append.deferred_reads {
             ctx.reply(token, reply);
         }
+        self.update_charge();
     }
 
     fn on_stall_ended(&mut self, clock: Clock, stall_ms: u64) {
@@ -231,6 +244,7 @@ impl Coordinator for GroupCoordinator {
     fn tick(&mut self, clock: Clock, actions: &mut Vec<Action<GroupReply>>) {
         // Deadlines that are set during this loop wait for the next tick, so that it terminates.
         for (at, key) in self.timers.due(clock.monotonic) {
+            let resized = key.group_id().map(|id| (id.clone(), self.bytes_of(id)));
             let (groups, offsets, mut ctx) = self.split_context(clock, actions);
             if !ctx.timers.take_due(at, &key) {
                 continue;
@@ -260,6 +274,10 @@ impl Coordinator for GroupCoordinator {
                     membership::expel(groups, (&group_id, member_id), failure, &mut ctx);
                 }
             }
+            match resized {
+                Some((id, before)) => self.resize(before, self.bytes_of(&id)),
+                None => self.measure_all(),
+            }
         }
         self.schedule_expiration(clock.monotonic);
     }
@@ -276,6 +294,7 @@ impl Coordinator for GroupCoordinator {
         ctx.timers.clear();
         *ctx.rebalances = RebalanceLog::default();
         *offsets = OffsetStore::default();
+        self.measure_all();
     }
 }
 
@@ -284,6 +303,8 @@ impl GroupCoordinator {
     #[must_use]
     pub fn new(config: GroupConfig) -> Self {
         Self {
+            group_bytes: 0,
+            charge: Charge::new(config.budget.clone()),
             config,
             metadata: KnownMetadata::default(),
             groups: Groups::new(),
@@ -378,6 +399,8 @@ impl GroupCoordinator {
                 group.prepare_rebalance("the group has more members than group.max.size", &mut ctx);
             }
         }
+        self.measure_all();
+        self.charge.mark_loaded();
         self.schedule_expiration(clock.monotonic);
     }
 
@@ -396,6 +419,23 @@ impl GroupCoordinator {
     #[must_use]
     pub fn topics(&self) -> BTreeSet<(String, TopicId)> {
         self.offsets.topics()
+    }
+
+    fn bytes_of(&self, group_id: &str) -> usize {
+        self.groups.get(group_id).map_or(0, Group::bytes)
+    }
+
+    fn resize(&mut self, before: usize, after: usize) {
+        self.group_bytes = (self.group_bytes + after).saturating_sub(before);
+        self.update_charge();
+    }
+
+    fn measure_all(&mut self) {
+        self.resize(self.group_bytes, self.groups.values().map(Group::bytes).sum());
+    }
+
+    fn update_charge(&mut self) {
+        self.charge.set(self.group_bytes + self.offsets.bytes());
     }
 
     fn split_context<'a>(
@@ -428,6 +468,11 @@ impl GroupCoordinator {
 impl GroupCoordinator {
     pub(super) fn appends_in_flight(&self) -> usize {
         self.appends.len()
+    }
+
+    pub(super) fn assert_measured(&self) {
+        assert_eq!(self.group_bytes, self.groups.values().map(Group::bytes).sum::<usize>());
+        assert_eq!(self.offsets.bytes() == 0, self.offsets.groups().next().is_none());
     }
 
     pub(super) fn group_count(&self) -> usize {

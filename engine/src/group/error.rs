@@ -1,5 +1,7 @@
 //! The errors of calls to a group coordinator.
 
+use crate::coordinator::budget::BudgetExceeded;
+
 /// Why a group coordinator rejects a call. The names are those of Kafka's error codes.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum GroupError {
@@ -36,6 +38,9 @@ pub enum GroupError {
     /// The group has as many members as `group.max.size` or its counterpart for this kind of group allows.
     #[error("the group has reached its maximum size")]
     GroupMaxSizeReached,
+    /// The call would add state for which the broker has no memory. The code is `GROUP_MAX_SIZE_REACHED`.
+    #[error(transparent)]
+    Memory(#[from] BudgetExceeded),
     /// The record of the group would exceed the maximum batch size. Kafka has no specific code for this.
     #[error("the group metadata exceeds the maximum batch size")]
     GroupTooLarge,

@@ -7,6 +7,7 @@ use super::consumer::ConsumerGroup;
 use super::consumer::record::Consumer;
 use super::context::Context;
 use super::epochs::{EpochGroup, EpochRecord, Protocol};
+use super::memory::group_bytes;
 use super::record::group_record;
 use super::share::ShareGroup;
 use super::share::record::Share;
@@ -68,6 +69,17 @@ impl Group {
             Self::Streams(group) => group.size(),
             Self::Share(group) => group.size(),
         }
+    }
+
+    /// The estimated memory of the group without its offsets. It takes constant time.
+    pub(super) fn bytes(&self) -> usize {
+        let content = match self {
+            Self::Classic(group) => group.bytes(),
+            Self::Consumer(group) => group.bytes(),
+            Self::Streams(group) => group.bytes() + group.own.reported_bytes,
+            Self::Share(group) => group.bytes(),
+        };
+        group_bytes(self.id(), self.size()) + content
     }
 
     /// Whether the group has no members, not even pending ones. As in Kafka, share groups never expire.

@@ -1,7 +1,7 @@
 //! Passes the calls of members to their group, which is created or changes its kind if that is necessary.
 
 use super::call::{HeartbeatCall, JoinCall, LeaveCall, LeaveResult, SyncCall};
-use super::classic::ClassicGroup;
+use super::classic::{ClassicGroup, join_growth};
 use super::consumer::ConsumerGroup;
 use super::consumer::call::{
     ConsumerHeartbeatCall, ConsumerHeartbeatReply, JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH,
@@ -16,7 +16,7 @@ use super::rebalances::Cause;
 use super::streams::StreamsGroup;
 use super::streams::call::StreamsHeartbeatCall;
 use super::streams::record::Streams;
-use super::{GroupConfig, GroupError, GroupId, GroupReply, GroupState, Groups};
+use super::{GroupError, GroupId, GroupReply, GroupState, Groups};
 use super::{MemberId, NAME_BYTES_MAX};
 use crate::coordinator::Token;
 
@@ -28,7 +28,7 @@ pub(super) fn join(
     token: Token,
     ctx: &mut Context<'_>,
 ) {
-    if let Err(error) = validate_join(groups, call, ctx.config) {
+    if let Err(error) = validate_join(groups, call, ctx) {
         return ctx.reply(token, GroupReply::Join(Err(error)));
     }
     let (group_id, wall_ms) = (GroupId::from(call.group_id.as_str()), ctx.clock.wall_ms);
@@ -74,9 +74,9 @@ fn is_replaceable(group: &Group) -> bool {
     matches!(group, Group::Consumer(_) | Group::Streams(_)) && group.size() == 0
 }
 
-fn validate_join(groups: &Groups, call: &JoinCall, config: &GroupConfig) -> Result<(), GroupError> {
+fn validate_join(groups: &Groups, call: &JoinCall, ctx: &Context<'_>) -> Result<(), GroupError> {
     validate_new_group_id(&call.group_id)?;
-    let timeouts = config.session_timeout_ms_min..=config.session_timeout_ms_max;
+    let timeouts = ctx.config.session_timeout_ms_min..=ctx.config.session_timeout_ms_max;
     if !timeouts.contains(&call.session_timeout_ms) {
         return Err(GroupError::InvalidSessionTimeout);
     }
@@ -90,6 +90,12 @@ fn validate_join(groups: &Groups, call: &JoinCall, config: &GroupConfig) -> Resu
     let is_long = |name: &String| name.len() > NAME_BYTES_MAX;
     if names.any(is_long) || protocols.any(is_long) {
         return Err(GroupError::GroupTooLarge);
+    }
+    let classic = groups.get(call.group_id.as_str()).and_then(Group::as_classic);
+    // A consumer group checks the memory for its classic members itself.
+    if is_new_group || classic.is_some() {
+        let (growth, bytes) = join_growth(classic, call);
+        ctx.check_room(&call.group_id, growth, bytes)?;
     }
     Ok(())
 }

@@ -18,6 +18,7 @@ mod expiration;
 mod in_flight;
 mod kind;
 mod membership;
+mod memory;
 mod offsets;
 mod partition_for;
 pub mod rebalances;
@@ -44,6 +45,8 @@ pub use config::{
 pub use coordinator::{GroupCoordinator, ReplayOutcome};
 pub use partition_for::partition_for;
 pub use record::GroupRecordError;
+
+pub use crate::coordinator::budget::StateBudget;
 
 use kind::Group;
 

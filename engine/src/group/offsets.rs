@@ -1,6 +1,7 @@
 //! Offsets that consumers commit. An offset becomes visible to readers when the record that stores it is committed.
 
 mod in_transaction;
+mod memory;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use super::kind::Group;
 use super::record::{StoredOffset, offset_record};
 use super::transactional_offsets::TransactionalOffsets;
 use super::{GroupId, GroupReply, Groups, NAME_BYTES_MAX};
+use crate::coordinator::budget::Growth;
 use crate::coordinator::{CoordinatorRecord, Token};
 use crate::types::{Offset, ProducerId, TimestampMs, TopicId};
 
@@ -56,6 +58,8 @@ type OffsetsByTopic = BTreeMap<Arc<str>, OffsetsByPartition>;
 #[derive(Debug, Default)]
 pub(super) struct OffsetStore {
     groups: BTreeMap<GroupId, OffsetsByTopic>,
+    /// The estimated memory of `groups`.
+    bytes: usize,
     transactional: TransactionalOffsets,
 }
 
@@ -71,8 +75,7 @@ impl OffsetStore {
             (Some(value), Some(producer_id)) => self.transactional.add(producer_id, key, value),
             (value, _) => {
                 self.override_transactions(&key, value.as_ref());
-                self.entry(&key).committed = value;
-                self.remove_if_empty(&key);
+                self.update(&key, |state| state.committed = value);
             }
         }
     }
@@ -80,7 +83,7 @@ impl OffsetStore {
     /// Applies the marker that ends the transaction of a producer.
     pub(super) fn replay_marker(&mut self, producer_id: ProducerId, is_commit: bool) {
         for (key, value) in self.transactional.end(producer_id, is_commit) {
-            self.entry(&key).committed = Some(value);
+            self.update(&key, |state| state.committed = Some(value));
         }
     }
 
@@ -166,9 +169,22 @@ impl OffsetStore {
         ctx: &mut Context<'_>,
     ) -> Result<(Vec<Change>, Vec<TopicResults>), GroupError> {
         validate_commit(groups, call, is_transactional, ctx)?;
-        let (changes, results) = self.prepare_commit(call, ctx)?;
+        let (mut changes, mut results) = self.prepare_commit(call, ctx)?;
         if !ctx.fits_in_batch(changes.iter().map(|change| &change.record)) {
             return Err(GroupError::InvalidCommitOffsetSize);
+        }
+        let growth = |change: &Change| self.growth(change, is_transactional);
+        if let Err(error) =
+            ctx.check_room(&call.group_id, Growth::Lasting, changes.iter().map(growth).sum())
+        {
+            // Partitions that need no further memory are still committed.
+            let all = results.iter_mut().flat_map(|topic| &mut topic.partitions);
+            for ((_, result), change) in all.filter(|(_, result)| result.is_ok()).zip(&changes) {
+                if growth(change) > 0 {
+                    *result = Err(error.clone());
+                }
+            }
+            changes.retain(|change| growth(change) == 0);
         }
         if !changes.is_empty() && !groups.contains_key(call.group_id.as_str()) {
             let id = GroupId::from(call.group_id.as_str());
@@ -337,7 +353,7 @@ impl OffsetStore {
                 records.push(record);
                 if let Some((key, value)) = offset {
                     self.override_transactions(&key, value.as_ref());
-                    self.entry(&key).pending.push_back((number, value));
+                    self.update(&key, |state| state.pending.push_back((number, value)));
                     on_commit.offsets.push(key);
                 }
             }
@@ -349,37 +365,16 @@ impl OffsetStore {
     /// Makes the offsets of `keys` visible, because append `number` is committed.
     pub(super) fn on_committed(&mut self, number: AppendNumber, keys: &[OffsetKey]) {
         for key in keys {
-            let state = self.entry(key);
-            while state.pending.front().is_some_and(|(pending, _)| *pending <= number) {
-                state.committed = state.pending.pop_front().and_then(|(_, value)| value);
-            }
-            self.remove_if_empty(key);
+            self.update(key, |state| {
+                while state.pending.front().is_some_and(|(pending, _)| *pending <= number) {
+                    state.committed = state.pending.pop_front().and_then(|(_, value)| value);
+                }
+            });
         }
     }
 
     fn get(&self, (group_id, topic, partition): &OffsetKey) -> Option<&OffsetState> {
         self.groups.get(group_id)?.get(topic)?.get(partition)
-    }
-
-    fn entry(&mut self, (group_id, topic, partition): &OffsetKey) -> &mut OffsetState {
-        let topics = self.groups.entry(group_id.clone()).or_default();
-        topics.entry(topic.clone()).or_default().entry(*partition).or_default()
-    }
-
-    /// Removes the entry of an offset that does not exist any more, and its topic and group if they become empty.
-    fn remove_if_empty(&mut self, (group_id, topic, partition): &OffsetKey) {
-        let Some(topics) = self.groups.get_mut(group_id) else { return };
-        let Some(partitions) = topics.get_mut(topic) else { return };
-        let state = partitions.get(partition);
-        if state.is_some_and(|state| state.committed.is_none() && state.pending.is_empty()) {
-            partitions.remove(partition);
-        }
-        if partitions.is_empty() {
-            topics.remove(topic);
-        }
-        if topics.is_empty() {
-            self.groups.remove(group_id);
-        }
     }
 
     /// Returns the shared copy of a group id, or a new one if the group has no offsets.

@@ -20,6 +20,17 @@ pub(super) enum TimerKey {
     Rebalance(GroupId, MemberId),
 }
 
+impl TimerKey {
+    pub(super) const fn group_id(&self) -> Option<&GroupId> {
+        match self {
+            Self::Expiration => None,
+            Self::Join(id) | Self::Sync(id) | Self::Member(id, _) | Self::Rebalance(id, _) => {
+                Some(id)
+            }
+        }
+    }
+}
+
 #[derive(Debug, Clone, Copy)]
 struct Deadline {
     at: Nanos,

@@ -18,6 +18,8 @@ pub(super) struct TransactionalOffsets {
     commits: BTreeMap<OffsetKey, Vec<OpenCommit>>,
     /// The partitions for which each producer has a commit. No set is empty.
     by_producer: BTreeMap<ProducerId, BTreeSet<OffsetKey>>,
+    /// The sum of [`commit_bytes`].
+    bytes: usize,
 }
 
 #[derive(Debug)]
@@ -28,11 +30,28 @@ struct OpenCommit {
     is_superseded: bool,
 }
 
+/// The estimated memory of an offset in an open transaction.
+pub(super) fn commit_bytes((group_id, topic, _): &OffsetKey, value: &StoredOffset) -> usize {
+    768 + group_id.len() + topic.len() + value.metadata.len()
+}
+
 impl TransactionalOffsets {
+    pub(super) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The number of open transactions that have an offset for a partition.
+    pub(super) fn count(&self, key: &OffsetKey) -> usize {
+        self.commits.get(key).map_or(0, Vec::len)
+    }
+
     /// Adds an offset to the transaction of a producer.
     pub(super) fn add(&mut self, producer_id: ProducerId, key: OffsetKey, value: StoredOffset) {
         let commits = self.commits.entry(key.clone()).or_default();
-        commits.retain(|commit| commit.producer_id != producer_id);
+        for replaced in commits.extract_if(.., |commit| commit.producer_id == producer_id) {
+            self.bytes -= commit_bytes(&key, &replaced.value);
+        }
+        self.bytes += commit_bytes(&key, &value);
         commits.push(OpenCommit { producer_id, value, is_superseded: false });
         self.by_producer.entry(producer_id).or_default().insert(key);
     }
@@ -46,7 +65,9 @@ impl TransactionalOffsets {
 
     /// A tombstone removes a partition from all transactions.
     pub(super) fn remove(&mut self, key: &OffsetKey) {
-        for OpenCommit { producer_id, .. } in self.commits.remove(key).into_iter().flatten() {
+        for OpenCommit { producer_id, value, .. } in self.commits.remove(key).into_iter().flatten()
+        {
+            self.bytes -= commit_bytes(key, &value);
             let Some(keys) = self.by_producer.get_mut(&producer_id) else { continue };
             keys.remove(key);
             if keys.is_empty() {
@@ -66,6 +87,7 @@ impl TransactionalOffsets {
             let commits = self.commits.get_mut(&key)?;
             let index = commits.iter().position(|commit| commit.producer_id == producer_id)?;
             let ended = commits.remove(index);
+            self.bytes -= commit_bytes(&key, &ended.value);
             let takes_effect = is_commit && !ended.is_superseded;
             for earlier in commits.iter_mut().take(index) {
                 earlier.is_superseded |= takes_effect;

@@ -53,6 +53,8 @@ pub struct ShardStats {
     pub segment_bytes: u64,
     /// Known ranges of corrupt records.
     pub corrupt_ranges: u64,
+    /// The estimated memory of the groups of all shards. Bytes.
+    pub group_memory_bytes: usize,
     /// Size of the blocks in the read cache. Bytes.
     pub read_cache_bytes: usize,
     /// Bytes that were read from disk into the read cache.
@@ -86,6 +88,7 @@ impl Shard {
     pub(super) fn stats(&self) -> ShardStats {
         let mut stats = ShardStats {
             partitions_unserved: self.unserved_partitions(),
+            group_memory_bytes: self.settings.group.budget.used(),
             tail_bytes: self.memory.bytes(),
             appends_deferred: self.commits.deferred_count(),
             commit_strategy: self.commits.strategy(),

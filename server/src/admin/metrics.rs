@@ -38,6 +38,7 @@ pub(super) fn exposition(
     put_broker(&mut out, broker);
     put_counters(&mut out, &broker.counters);
     put_engine(&mut out, reports);
+    put_group_memory(&mut out, broker, reports);
     put_replication(&mut out, reports);
     let help = "Whether a write to a disk has made no progress for 10 seconds.";
     out.family(MetricType::Gauge, "millrace_writes_stalled", help)
@@ -115,6 +116,15 @@ fn put_broker(out: &mut Exposition, broker: &AdminState) {
     put(MetricType::Gauge, "process_resident_memory_bytes", help, whole(resident_bytes));
     put(MetricType::Gauge, "process_threads", "Threads.", whole(threads));
     put(MetricType::Gauge, "process_open_fds", "Open file descriptors.", whole(open_fds));
+}
+
+fn put_group_memory(out: &mut Exposition, broker: &AdminState, reports: &[ShardReport]) {
+    let used = reports.iter().map(|report| report.stats.group_memory_bytes).max();
+    let help = "Estimated memory of the groups, offsets and share partitions that this broker coordinates.";
+    out.family(MetricType::Gauge, "millrace_group_memory_bytes", help).put(&[], used.unwrap_or(0));
+    let help = "Memory of groups above which new ones are refused.";
+    out.family(MetricType::Gauge, "millrace_group_memory_limit_bytes", help)
+        .put(&[], broker.config.group_memory_bytes());
 }
 
 fn put_disk_space(out: &mut Exposition, broker: &AdminState) {

@@ -181,6 +181,16 @@ fn overhead_bytes(config: &BrokerConfig) -> u64 {
     BYTES_PER_PROCESS + u64::from(config.millrace.shards) * BYTES_PER_SHARD
 }
 
+impl BrokerConfig {
+    /// `millrace.group.memory.bytes`, whose default follows `millrace.memory.bytes`.
+    pub(crate) fn group_memory_bytes(&self) -> usize {
+        const DEFAULT_MIN: u64 = 64 << 20;
+        let default = (self.millrace.memory_bytes / 2).max(DEFAULT_MIN);
+        let bytes = self.settings.limit("millrace.group.memory.bytes").unwrap_or(default);
+        usize::try_from(bytes).unwrap_or(usize::MAX)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use millrace_engine::metadata::broker_config::BrokerOverrides;

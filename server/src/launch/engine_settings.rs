@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use millrace_engine::boot::{EngineSettings, ScrubSettings};
-use millrace_engine::group::GroupConfig;
+use millrace_engine::group::{GroupConfig, StateBudget};
 use millrace_engine::io::backend::Backend;
 use millrace_engine::metadata::bootstrap::SUPPORTED_FEATURES;
 use millrace_engine::metadata::controller::ControllerSettings;
@@ -146,6 +146,7 @@ fn group_config(config: &BrokerConfig) -> GroupConfig {
         offsets_retention_ms: i64::try_from(offsets.retention_ms).unwrap_or(i64::MAX),
         offsets_retention_check_ms: offsets.retention_check_interval_ms,
         commit_timeout_ms: offsets.commit_timeout_ms,
+        budget: StateBudget::new(config.group_memory_bytes()),
         consumer: config.consumer_groups.clone(),
         streams: config.streams_groups.clone(),
         share: config.share.groups,

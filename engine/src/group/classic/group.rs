@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::member::{Member, Protocols};
+use super::memory::pending_bytes;
 use crate::codec::EncodeError;
 use crate::coordinator::{CoordinatorRecord, Token};
 use crate::group::call::{DescribedGroup, GroupError, GroupState, JoinedMember, ListedGroup};
@@ -60,7 +61,11 @@ pub(in crate::group) struct ClassicGroup {
     /// The number of members with a pending join.
     awaiting_join_count: usize,
     /// The topics that members are subscribed to, if their metadata says so.
-    subscribed_topics: Option<BTreeSet<String>>,
+    pub(super) subscribed_topics: Option<BTreeSet<String>>,
+    /// The estimated memory of the members and of `pending_joins`.
+    pub(super) member_bytes: usize,
+    /// That of the assignments and of `subscribed_topics`.
+    pub(super) generation_bytes: usize,
 }
 
 impl ClassicGroup {
@@ -83,6 +88,8 @@ impl ClassicGroup {
             supported_protocols: BTreeMap::new(),
             awaiting_join_count: 0,
             subscribed_topics: None,
+            member_bytes: 0,
+            generation_bytes: 0,
         }
     }
 
@@ -122,6 +129,7 @@ impl ClassicGroup {
             group.state = GroupState::Stable;
         }
         group.subscribed_topics = group.compute_subscribed_topics();
+        group.measure_generation();
         group
     }
 
@@ -214,7 +222,10 @@ impl ClassicGroup {
             self.static_members.insert(instance_id.clone(), member.id.clone());
         }
         self.leader.get_or_insert_with(|| member.id.clone());
-        self.pending_joins.remove(&member.id);
+        self.member_bytes += member.bytes();
+        if self.pending_joins.remove(&member.id) {
+            self.member_bytes -= pending_bytes(&member.id);
+        }
         if let Some(duplicate) = self.members.insert(member.id.clone(), member) {
             // Only possible for a record that contains a member twice.
             self.remove_from_counts(&duplicate);
@@ -235,6 +246,7 @@ impl ClassicGroup {
     }
 
     fn remove_from_counts(&mut self, member: &Member) {
+        self.member_bytes -= member.bytes();
         self.awaiting_join_count -= usize::from(member.awaiting_join.is_some());
         self.remove_protocol_counts(&member.protocols);
     }
@@ -264,6 +276,7 @@ impl ClassicGroup {
     /// Removes a member id that no member has joined with.
     pub(super) fn remove_pending(&mut self, member_id: &str, ctx: &mut Context<'_>) {
         if let Some(id) = self.pending_joins.take(member_id) {
+            self.member_bytes -= pending_bytes(&id);
             ctx.timers.cancel(&TimerKey::Member(self.id.clone(), id));
         }
     }
@@ -273,7 +286,9 @@ impl ClassicGroup {
             *self.supported_protocols.entry(name.clone()).or_default() += 1;
         }
         if let Some(member) = self.members.get_mut(member_id) {
+            self.member_bytes -= member.bytes();
             let old = std::mem::replace(&mut member.protocols, protocols);
+            self.member_bytes += member.bytes();
             self.remove_protocol_counts(&old);
         }
     }
@@ -340,7 +355,12 @@ impl ClassicGroup {
         self.pending_syncs.clear();
         self.protocol = self.select_protocol();
         self.subscribed_topics = self.compute_subscribed_topics();
+        self.measure_generation();
         let is_empty = self.members.is_empty();
+        if is_empty {
+            // An empty tree keeps its last node.
+            (self.members, self.static_members, self.supported_protocols) = Default::default();
+        }
         let next = if is_empty { GroupState::Empty } else { GroupState::CompletingRebalance };
         self.transition_to(next, now_ms);
     }
@@ -448,6 +468,11 @@ impl ClassicGroup {
             self.members.values().filter_map(|m| Some((m.instance_id.clone()?, m.id.clone())));
         assert_eq!(statics.collect::<BTreeMap<_, _>>(), self.static_members);
         assert!(self.pending_syncs.iter().all(|id| self.members.contains_key(id)));
+        let pending = self.pending_joins.iter().map(|id| pending_bytes(id));
+        assert_eq!(
+            self.member_bytes,
+            self.members().map(Member::bytes).chain(pending).sum::<usize>()
+        );
         assert!(self.pending_joins.iter().all(|id| !self.members.contains_key(id)));
         assert_eq!(self.leader.is_some(), !self.members.is_empty());
         assert!(self.leader.iter().all(|id| self.members.contains_key(id)));

@@ -2,6 +2,7 @@
 
 use super::group::ClassicGroup;
 use super::member::{Member, Protocols, dedup_protocols, generate_member_id};
+use super::memory::pending_bytes;
 use crate::coordinator::Token;
 use crate::group::call::{GroupError, GroupState, JoinCall, JoinReply};
 use crate::group::context::Context;
@@ -70,6 +71,7 @@ impl ClassicGroup {
             let key = TimerKey::Member(self.id.clone(), new_id.clone());
             ctx.timers.set(key, ctx.clock.monotonic.plus_ms(timeout_ms));
             self.pending_joins.insert(new_id.clone());
+            self.member_bytes += pending_bytes(&new_id);
             Some(Err(GroupError::MemberIdRequired { member_id: new_id.to_string() }))
         } else {
             self.add_member(call, token, new_id, ctx);

@@ -7,8 +7,10 @@ mod heartbeat;
 mod join;
 mod leave;
 mod member;
+mod memory;
 mod rebalance;
 mod sync;
 
 pub(super) use group::ClassicGroup;
 pub(super) use member::dedup_protocols;
+pub(super) use memory::join_growth;

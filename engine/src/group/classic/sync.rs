@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::group::ClassicGroup;
 use crate::coordinator::Token;
+use crate::coordinator::budget::Growth;
 use crate::group::GroupReply;
 use crate::group::call::{GroupError, GroupState, SyncCall};
 use crate::group::context::Context;
@@ -16,7 +17,8 @@ use crate::group::timers::TimerKey;
 impl ClassicGroup {
     /// Handles `SyncGroup`. The leader's call contains the assignment of every member.
     pub(in crate::group) fn sync(&mut self, call: &SyncCall, token: Token, ctx: &mut Context<'_>) {
-        if let Err(error) = self.validate_sync(call) {
+        let check_room = |()| ctx.check_room(&self.id, Growth::Member, self.sync_growth(call));
+        if let Err(error) = self.validate_sync(call).and_then(check_room) {
             return ctx.reply(token, GroupReply::Sync(Err(error)));
         }
         self.mark_synced(&call.member_id, ctx);
@@ -33,6 +35,7 @@ impl ClassicGroup {
         }
         if self.is_leader(&call.member_id) && self.storing_assignment.is_none() {
             self.store_assignment(&call.assignments, ctx);
+            self.measure_generation();
         }
     }
 

@@ -10,6 +10,7 @@ use crate::group::call::OffsetCommitCall;
 use crate::group::context::Context;
 use crate::group::epochs::counts::{Counts, Step};
 use crate::group::epochs::{EpochGroup, Protocol};
+use crate::group::memory::{names_bytes, protocols_bytes};
 use crate::group::{GroupConfig, GroupError, MemberId, MemberTiming};
 use crate::types::{Nanos, TopicPartition};
 
@@ -19,6 +20,8 @@ pub(in crate::group) type ConsumerGroup = EpochGroup<Consumer>;
 #[derive(Debug, Default)]
 pub(in crate::group) struct Subscriptions {
     pub(super) resolved: BTreeMap<Arc<str>, ResolvedPattern>,
+    /// The estimated memory of the topics in `resolved`.
+    resolved_bytes: usize,
     /// Whether the log has a record of Kafka 4.0 that needs a tombstone.
     pub(super) has_topics_record: bool,
     /// Whether the subscribed topics are unchanged since their hash was compared with that of the epoch.
@@ -100,16 +103,27 @@ impl Protocol for Consumer {
         }
     }
 
+    fn profile_bytes(profile: &Profile) -> usize {
+        names_bytes(profile.topics.iter().chain(&profile.pattern).chain(&profile.rack_id))
+            + profile.classic.as_ref().map_or(0, |classic| protocols_bytes(&classic.protocols))
+    }
+
+    fn extra_bytes(state: &Subscriptions) -> usize {
+        state.resolved_bytes
+    }
+
     fn apply_extra(state: &mut Subscriptions, record: ConsumerExtra) {
         match record {
             ConsumerExtra::Topics { exists } => state.has_topics_record = exists,
             ConsumerExtra::Pattern(pattern, resolved) => {
                 state.count_topics(Step::Add, resolved.iter().flat_map(|new| &new.topics));
+                state.resolved_bytes += names_bytes(resolved.iter().flat_map(|new| &new.topics));
                 let old = match resolved {
                     Some(resolved) => state.resolved.insert(pattern, resolved),
                     None => state.resolved.remove(&pattern),
                 };
                 state.count_topics(Step::Remove, old.iter().flat_map(|old| &old.topics));
+                state.resolved_bytes -= names_bytes(old.iter().flat_map(|old| &old.topics));
             }
         }
     }

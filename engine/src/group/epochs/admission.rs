@@ -4,6 +4,7 @@ use super::group::EpochGroup;
 use super::member::{CurrentAssignment, JOIN_EPOCH, Member};
 use super::protocol::{Protocol, Stored};
 use super::record::EpochRecord;
+use crate::coordinator::budget::Growth;
 use crate::group::context::Context;
 use crate::group::{GroupError, MemberId};
 
@@ -68,16 +69,25 @@ impl<P: Protocol> EpochGroup<P> {
         if has_place { Ok(()) } else { Err(GroupError::GroupMaxSizeReached) }
     }
 
-    /// Checks that a record can hold what the member has sent.
+    /// Checks that a record and the memory can hold what the member has sent.
     pub(in crate::group) fn check_storable(
         &self,
         admission: Admission<P>,
         ctx: &Context<'_>,
     ) -> Result<Admission<P>, GroupError> {
-        let Admission { member_id, profile, .. } = &admission;
-        let fits = self.members.get(member_id).is_some_and(|member| member.profile == *profile)
-            || self.can_store(&EpochRecord::Member(member_id.clone(), Some(profile.clone())), ctx);
-        if fits { Ok(admission) } else { Err(GroupError::GroupTooLarge) }
+        let Admission { member_id, profile, replaced } = &admission;
+        if self.members.get(member_id).is_some_and(|member| member.profile == *profile) {
+            return Ok(admission);
+        }
+        if !self.can_store(&EpochRecord::Member(member_id.clone(), Some(profile.clone())), ctx) {
+            return Err(GroupError::GroupTooLarge);
+        }
+        let (growth, freed) = match self.members.get(replaced.as_ref().unwrap_or(member_id)) {
+            Some(old) => (Growth::Member, Self::bytes_with(&old.profile)),
+            None => (Growth::NewMember, 0),
+        };
+        ctx.check_room(&self.id, growth, Self::bytes_with(profile).saturating_sub(freed))?;
+        Ok(admission)
     }
 
     pub(in crate::group) fn can_store(&self, record: &EpochRecord<P>, ctx: &Context<'_>) -> bool {

@@ -38,6 +38,10 @@ impl<K: Ord + Clone> Counts<K> {
                 (Step::Remove, _) => drop(self.0.remove(key)),
             }
         }
+        if self.0.is_empty() {
+            // An empty tree keeps its last node.
+            self.0 = BTreeMap::new();
+        }
         self.0.len() != before
     }
 

@@ -12,6 +12,7 @@ use super::record::{EpochRecord, TargetEpoch};
 use crate::coordinator::{CoordinatorRecord, Token};
 use crate::group::context::Context;
 use crate::group::in_flight::OnCommit;
+use crate::group::memory::{MEMBER_BYTES, OWNED_UNIT_BYTES, TARGET_UNIT_BYTES, name_bytes};
 use crate::group::rebalances::{Cause, Participant};
 use crate::group::{GroupError, GroupId, GroupReply, GroupState, MemberId};
 
@@ -38,6 +39,10 @@ pub(in crate::group) struct EpochGroup<P: Protocol> {
     staged: Vec<CoordinatorRecord>,
     /// The members whose assignments are among them.
     staged_members: Vec<MemberId>,
+    /// The estimated memory of the members and their targets.
+    member_bytes: usize,
+    /// The last result of [`Protocol::extra_bytes`].
+    pub(in crate::group) extra_bytes: usize,
 }
 
 impl<P: Protocol> EpochGroup<P> {
@@ -55,6 +60,8 @@ impl<P: Protocol> EpochGroup<P> {
             stable_epochs: Counts::default(),
             staged: Vec::new(),
             staged_members: Vec::new(),
+            member_bytes: 0,
+            extra_bytes: 0,
         }
     }
 
@@ -159,8 +166,45 @@ impl<P: Protocol> EpochGroup<P> {
         self.write(EpochRecord::TargetEpoch(Some(computed)), ctx);
     }
 
+    /// The estimated memory of what the records have stored.
+    pub(in crate::group) const fn bytes(&self) -> usize {
+        self.member_bytes + self.extra_bytes
+    }
+
+    /// The estimated memory of a member without its id and its units.
+    pub(super) fn bytes_with(profile: &P::Profile) -> usize {
+        MEMBER_BYTES
+            + P::client(profile).0.len()
+            + P::instance_id(profile).map_or(0, name_bytes)
+            + P::profile_bytes(profile)
+    }
+
+    fn bytes_of(&self, member_id: &str) -> usize {
+        let own = self.members.get(member_id).map_or(0, |Member { profile, current, .. }| {
+            let owned = current.assigned.len() + current.revoking.len();
+            2 * name_bytes(member_id) + Self::bytes_with(profile) + owned * OWNED_UNIT_BYTES
+        });
+        own + P::iter(self.target(member_id)).count() * TARGET_UNIT_BYTES
+    }
+
     /// Applies a record. The owner of the group handles the tombstone of the epoch.
     pub(in crate::group) fn apply(&mut self, record: EpochRecord<P>) {
+        let (EpochRecord::Member(id, _) | EpochRecord::Target(id, _) | EpochRecord::Current(id, _)) =
+            &record
+        else {
+            return self.store(record);
+        };
+        let id = id.clone();
+        self.member_bytes -= self.bytes_of(&id);
+        self.store(record);
+        self.member_bytes += self.bytes_of(&id);
+        if self.members.is_empty() && self.targets.is_empty() {
+            // An empty tree keeps its last node.
+            (self.members, self.targets, self.static_members) = Default::default();
+        }
+    }
+
+    fn store(&mut self, record: EpochRecord<P>) {
         match record {
             EpochRecord::Epoch(value) => self.epoch = value.unwrap_or_default(),
             EpochRecord::TargetEpoch(value) => self.target_epoch = value.unwrap_or_default(),
@@ -187,7 +231,10 @@ impl<P: Protocol> EpochGroup<P> {
                 self.count_current(Step::Add, &member.current);
                 self.members.insert(id, member);
             }
-            EpochRecord::Extra(record) => P::apply_extra(&mut self.own, record),
+            EpochRecord::Extra(record) => {
+                P::apply_extra(&mut self.own, record);
+                self.extra_bytes = P::extra_bytes(&self.own);
+            }
         }
     }
 

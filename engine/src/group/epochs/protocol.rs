@@ -52,6 +52,12 @@ pub(in crate::group) trait Protocol: Format {
     /// Notes a profile that a member gets or loses.
     fn count_profile(state: &mut Self::State, step: Step, profile: &Self::Profile);
 
+    /// The estimated memory of a profile without its client id and instance id.
+    fn profile_bytes(profile: &Self::Profile) -> usize;
+
+    /// The estimated memory of what [`Protocol::apply_extra`] has stored.
+    fn extra_bytes(state: &Self::State) -> usize;
+
     fn apply_extra(state: &mut Self::State, record: Self::Extra);
 
     fn extra_tombstones(state: &Self::State) -> Vec<Self::Extra>;

@@ -41,7 +41,9 @@ impl OffsetStore {
     ) {
         let mut on_commit = OnCommit::default();
         for (key, value) in self.transactional.end(producer_id, is_commit) {
-            self.entry(&key).pending.push_back((appends.next_number(), Some(value)));
+            self.update(&key, |state| {
+                state.pending.push_back((appends.next_number(), Some(value)))
+            });
             on_commit.offsets.push(key);
         }
         appends.push(on_commit);

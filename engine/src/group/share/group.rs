@@ -3,11 +3,14 @@
 use super::call::{DescribedShareGroup, DescribedShareMember, Lease};
 use super::partitions::StatePartitions;
 use super::record::{Share, ShareGroupMetadataValue, ShareProfile};
+use crate::coordinator::budget::Growth;
 use crate::group::assignor::{Assignment, contains, partitions_of, to_assignment};
 use crate::group::context::Context;
 use crate::group::epochs::counts::{Counts, Step};
 use crate::group::epochs::{EpochGroup, Protocol};
-use crate::group::{GroupConfig, GroupState, MemberTiming};
+use crate::group::memory::{name_bytes, names_bytes};
+use crate::group::{GroupConfig, GroupError, GroupState, MemberTiming};
+use crate::limits::SHARE_STATE_BYTES;
 use crate::types::{Nanos, TopicPartition};
 
 pub(in crate::group) type ShareGroup = EpochGroup<Share>;
@@ -73,6 +76,14 @@ impl Protocol for Share {
         }
     }
 
+    fn profile_bytes(profile: &ShareProfile) -> usize {
+        names_bytes(profile.topics.iter().chain(&profile.rack_id))
+    }
+
+    fn extra_bytes(state: &ShareTopics) -> usize {
+        partitions_bytes(&state.partitions)
+    }
+
     fn apply_extra(state: &mut ShareTopics, record: Option<StatePartitions>) {
         state.partitions = record.unwrap_or_default();
         state.are_checked = false;
@@ -83,7 +94,30 @@ impl Protocol for Share {
     }
 }
 
+/// A partition that is initializing also counts with the memory that its share coordinator is about to need.
+fn partitions_bytes(partitions: &StatePartitions) -> usize {
+    let topics = partitions.topics.values().map(|topic| {
+        512 + name_bytes(&topic.name)
+            + 16 * topic.initialized.len()
+            + SHARE_STATE_BYTES * topic.initializing.len()
+    });
+    topics.sum()
+}
+
 impl ShareGroup {
+    /// Checks that there is memory for `partitions` in place of the current ones.
+    pub(super) fn check_room(
+        &self,
+        partitions: &StatePartitions,
+        ctx: &Context<'_>,
+    ) -> Result<(), GroupError> {
+        ctx.check_room(
+            &self.id,
+            Growth::Lasting,
+            partitions_bytes(partitions).saturating_sub(self.extra_bytes),
+        )
+    }
+
     /// Kafka has no states for a rebalance of a share group.
     pub(in crate::group) fn empty_or_stable(&self) -> GroupState {
         if self.members.is_empty() { GroupState::Empty } else { GroupState::Stable }

@@ -41,6 +41,9 @@ impl ShareGroup {
             // This record precedes the member's. Otherwise, a crash between them would make the topics look newly created.
             let mut partitions = self.own.partitions.clone();
             topics.for_each(|topic| partitions.add_missing(topic, Some(call)));
+            if has_new {
+                self.check_room(&partitions, ctx)?;
+            }
             self.write_partitions(partitions, ctx)?;
         }
         Ok(ShareHeartbeatReply {

@@ -31,6 +31,7 @@ impl ShareGroup {
                 known.initializing.insert(id.partition, Start::At(*start));
             }
         }
+        self.check_room(&partitions, ctx)?;
         self.write_partitions(partitions, ctx)?;
         self.note(Cause::OffsetsAltered, ctx);
         // The new state epoch also fences leaders that still have the old state.

@@ -13,6 +13,7 @@ use crate::group::context::Context;
 use crate::group::epochs::counts::Step;
 use crate::group::epochs::metadata_hash::metadata_hash;
 use crate::group::epochs::{EpochGroup, Protocol};
+use crate::group::memory::{OWNED_UNIT_BYTES, names_bytes};
 use crate::group::{GroupConfig, GroupError, GroupState, MemberId, MemberTiming};
 use crate::metadata::group_config::GroupOverrides;
 use crate::types::Nanos;
@@ -32,6 +33,8 @@ pub(in crate::group) struct Application {
     pub(super) endpoints_epoch: i32,
     pub(super) members_with_endpoint: usize,
     pub(super) offsets: BTreeMap<MemberId, ReportedOffsets>,
+    /// The estimated memory of `offsets`.
+    pub(in crate::group) reported_bytes: usize,
     /// The member that has asked all to shut down. That holds until the group is empty.
     pub(super) shutdown_requested_by: Option<String>,
     /// Until then, a group that was empty waits for further members.
@@ -88,6 +91,16 @@ impl Protocol for Streams {
         }
     }
 
+    fn profile_bytes(profile: &StreamsProfile) -> usize {
+        let tags = profile.client_tags.iter().flat_map(|tag| [&tag.key, &tag.value]);
+        let host = profile.endpoint.iter().map(|endpoint| &endpoint.host);
+        names_bytes(tags.chain(host).chain(&profile.rack_id).chain([&profile.process_id]))
+    }
+
+    fn extra_bytes(state: &Application) -> usize {
+        state.topology.as_ref().map_or(0, Topology::memory_bytes)
+    }
+
     fn apply_extra(state: &mut Application, topology: Option<Topology>) {
         (state.readers, state.required, state.layout) = Default::default();
         for part in topology.iter().flat_map(|topology| &topology.subtopologies) {
@@ -104,7 +117,20 @@ impl Protocol for Streams {
     }
 }
 
+impl ReportedOffsets {
+    pub(super) fn bytes(&self) -> usize {
+        let tasks = self.current.keys().chain(self.end.keys());
+        tasks.map(|id| OWNED_UNIT_BYTES + id.subtopology.len()).sum()
+    }
+}
+
 impl Application {
+    pub(super) fn take_reports(&mut self, member_id: &str) -> ReportedOffsets {
+        let reports = self.offsets.remove(member_id).unwrap_or_default();
+        self.reported_bytes -= reports.bytes();
+        reports
+    }
+
     pub(super) const fn note_endpoint_change(&mut self) {
         self.endpoints_epoch = self.endpoints_epoch.wrapping_add(1);
     }
@@ -176,7 +202,7 @@ impl StreamsGroup {
             return;
         }
         self.delete_member(member_id, ctx);
-        self.own.offsets.remove(member_id);
+        self.own.take_reports(member_id);
         self.update_epoch(Some(reason), ctx);
         self.finish_removal(ctx);
     }

@@ -8,6 +8,7 @@ use super::task::{Task, TaskOffsets};
 use super::topology::{KeyValue, Topology};
 use crate::codec::Str;
 use crate::coordinator::Token;
+use crate::coordinator::budget::Growth;
 use crate::group::context::Context;
 use crate::group::epochs::{Admission, JOIN_EPOCH, Protocol};
 use crate::group::rebalances::Cause;
@@ -43,7 +44,9 @@ impl StreamsGroup {
             } else {
                 Some("The topology exceeds max.message.bytes of __consumer_offsets.".to_owned())
             };
-            return flaw.map_or(Ok(()), |flaw| Err(GroupError::InvalidTopology(flaw)));
+            flaw.map_or(Ok(()), |flaw| Err(GroupError::InvalidTopology(flaw)))?;
+            let bytes = topology.memory_bytes().saturating_sub(self.extra_bytes);
+            return ctx.check_room(&self.id, Growth::Lasting, bytes);
         }
         let own = self.own.topology.as_ref();
         if own.is_some_and(|own| own.epoch > topology.epoch || own.is_same(topology)) {
@@ -165,7 +168,7 @@ impl StreamsGroup {
                 self.delete_member(&member_id, ctx);
                 action = Some((Cause::StaticReplaced, "took the place of another"));
             }
-            self.own.offsets.remove(&old_id);
+            self.own.take_reports(&old_id);
             self.hand_over(&old_id, &member_id, ctx);
         }
         let old = self.members.get(&member_id).map(|member| &member.profile);
@@ -210,9 +213,16 @@ impl StreamsGroup {
                 known.retain(|id, _| layout.contains(id));
             }
         };
-        let known = self.own.offsets.entry(member_id.clone()).or_default();
+        let mut known = self.own.take_reports(member_id);
+        let before = known.bytes();
         update(&mut known.current, &call.task_offsets);
         update(&mut known.end, &call.task_end_offsets);
+        // They only improve the next assignment, so the member stays if there is no memory for them.
+        let bytes = known.bytes();
+        if ctx.config.budget.has_room(Growth::Lasting, bytes.saturating_sub(before)) {
+            self.own.reported_bytes += bytes;
+            self.own.offsets.insert(member_id.clone(), known);
+        }
     }
 
     fn statuses(

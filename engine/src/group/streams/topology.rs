@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::task::SUBTOPOLOGY_ID_BYTES_MAX;
 use crate::codec::Str;
+use crate::group::memory::names_bytes;
 
 /// The most bytes that the ids of all subtopologies may take in a list of tasks, and what an entry takes beyond its id.
 const ID_BYTES_MAX: usize = 64 * 1024;
@@ -101,6 +102,24 @@ impl Subtopology {
 }
 
 impl Topology {
+    /// The estimated memory of the topology, and of the indexes and the layout that follow from it.
+    pub(super) fn memory_bytes(&self) -> usize {
+        let parts = self.subtopologies.iter().map(|part| {
+            let external = [&part.source_topics, &part.source_patterns, &part.repartition_sinks];
+            let internal = part.internal_topics().flat_map(|topic| {
+                topic.configs.iter().flat_map(|it| [&it.key, &it.value]).chain([&topic.name])
+            });
+            let joins = part
+                .copartition_groups
+                .iter()
+                .flat_map(|it| [&it.source_topics, &it.source_patterns, &it.repartition_sources]);
+            size_of::<Subtopology>()
+                + names_bytes(external.into_iter().flatten().chain(internal).chain([&part.id]))
+                + joins.map(|indexes| size_of::<Vec<i16>>() + 2 * indexes.len()).sum::<usize>()
+        });
+        2 * parts.sum::<usize>()
+    }
+
     /// All topics that it names, some of them repeatedly.
     pub fn topics(&self) -> impl Iterator<Item = &Str> {
         self.subtopologies.iter().flat_map(|part| {

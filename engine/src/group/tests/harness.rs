@@ -96,6 +96,7 @@ impl Harness {
             }
         }
         assert_eq!(self.coordinator.appends_in_flight(), self.in_flight.len());
+        self.coordinator.assert_measured();
         while self.auto_commit && !self.in_flight.is_empty() {
             self.commit_one();
         }

@@ -7,6 +7,7 @@ mod consumer;
 mod expiration;
 mod harness;
 mod membership;
+mod memory;
 mod rebalances;
 mod records;
 mod restarts;

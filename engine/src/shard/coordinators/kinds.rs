@@ -119,7 +119,9 @@ impl Runtimes {
             TRANSACTION_STATE => {
                 self.transactions.load(id, TransactionCoordinator::new(settings.transaction, id))
             }
-            SHARE_GROUP_STATE => self.shares.load(id, ShareCoordinator::new(settings.share)),
+            SHARE_GROUP_STATE => self
+                .shares
+                .load(id, ShareCoordinator::new(settings.share, settings.group.budget.clone())),
             _ => return None,
         })
     }

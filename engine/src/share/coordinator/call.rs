@@ -1,5 +1,6 @@
 //! The calls that a share coordinator takes, and its replies.
 
+use crate::coordinator::budget::BudgetExceeded;
 use crate::share::state::{ShareKey, StateBatch, StateSummary, StateUpdate};
 use crate::types::{LeaderEpoch, Offset};
 
@@ -64,4 +65,7 @@ pub enum StateError {
     /// The metadata of the coordinator lack the partition.
     #[error("The share coordinator does not know the topic or partition.")]
     UnknownPartition,
+    /// There is no memory for another share partition.
+    #[error(transparent)]
+    Memory(#[from] BudgetExceeded),
 }

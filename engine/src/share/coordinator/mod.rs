@@ -20,8 +20,9 @@ pub use config::ShareCoordinatorConfig;
 use store::{Access, LogEnd, StateStore};
 
 use super::state::{ShareKey, StateSummary};
+use crate::coordinator::budget::{Charge, Growth, StateBudget};
 use crate::coordinator::{Action, Coordinator, CoordinatorRecord, Token, split_into_batches};
-use crate::limits::{COLD_SNAPSHOT_PAUSE_MS, COLD_SNAPSHOTS_MAX};
+use crate::limits::{COLD_SNAPSHOT_PAUSE_MS, COLD_SNAPSHOTS_MAX, SHARE_STATE_BYTES};
 use crate::metadata::MetadataImage;
 use crate::metadata::delta::MetadataDelta;
 use crate::metadata::topics::Topics;
@@ -35,6 +36,7 @@ type Actions = Vec<Action<StateResult>>;
 pub struct ShareCoordinator {
     config: ShareCoordinatorConfig,
     store: StateStore,
+    charge: Charge,
     topics: Arc<Topics>,
     batch_bytes_max: usize,
     /// Too low if others append to the log, so that less of it is deleted.
@@ -53,10 +55,11 @@ pub struct ShareCoordinator {
 impl ShareCoordinator {
     /// Creates a coordinator without state.
     #[must_use]
-    pub fn new(config: ShareCoordinatorConfig) -> Self {
+    pub fn new(config: ShareCoordinatorConfig, budget: StateBudget) -> Self {
         Self {
             config,
             store: StateStore::default(),
+            charge: Charge::new(budget),
             topics: Arc::default(),
             batch_bytes_max: usize::MAX,
             next_offset: 0,
@@ -97,6 +100,9 @@ impl ShareCoordinator {
         let is_read = matches!(operation, StateOperation::Read(_));
         let record = match operation {
             StateOperation::Initialize { state_epoch, start_offset } => {
+                if self.store.get(&key).is_none() {
+                    self.charge.budget.check(&key.group, Growth::Lasting, SHARE_STATE_BYTES)?;
+                }
                 Some(self.store.initialize(&key, state_epoch, start_offset, end))
             }
             StateOperation::Read(leader_epoch) => {
@@ -134,6 +140,7 @@ impl ShareCoordinator {
         records: impl IntoIterator<Item = CoordinatorRecord>,
         actions: &mut Actions,
     ) {
+        self.charge.set(self.store.bytes());
         for records in split_into_batches(records, self.batch_bytes_max) {
             self.next_offset = self.next_offset.saturating_add_unsigned(records.len() as u64);
             self.pending_appends += 1;
@@ -210,6 +217,8 @@ impl Coordinator for ShareCoordinator {
 
     fn on_loaded(&mut self, clock: Clock, metadata: &Arc<MetadataImage>, _: &mut Actions) {
         self.topics = Arc::clone(&metadata.topics);
+        self.charge.set(self.store.bytes());
+        self.charge.mark_loaded();
         // Unknown topics are not removed at once, because an update that creates a topic again reaches the shard in two parts.
         if self.store.count() > 0 {
             self.schedule_cleanup(clock);

@@ -9,7 +9,7 @@ use super::batches::combine;
 use super::call::StateError;
 use super::record::{self, StateRecord, StateValue};
 use crate::coordinator::CoordinatorRecord;
-use crate::limits::SHARE_STATE_BATCHES_MAX;
+use crate::limits::{SHARE_STATE_BATCHES_MAX, SHARE_STATE_BYTES};
 use crate::share::state::{ShareKey, StateBatch, StateSummary, StateUpdate, UNSET_START};
 use crate::types::{LeaderEpoch, Offset, TimestampMs, TopicId};
 
@@ -38,6 +38,11 @@ struct Entry {
 }
 
 impl Entry {
+    /// Its estimated memory.
+    fn bytes(&self, key: &ShareKey) -> usize {
+        SHARE_STATE_BYTES + key.group.len() + size_of_val(&*self.value.batches)
+    }
+
     /// Returns the batches for its record. Updates can arrive in any order, so no field moves back.
     fn write(&mut self, update: &StateUpdate) -> Result<Vec<StateBatch>, StateError> {
         let StateValue { summary, batches, log_epoch, .. } = &mut self.value;
@@ -67,15 +72,23 @@ impl Entry {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct StateStore(BTreeMap<ShareKey, Entry>);
+pub(super) struct StateStore {
+    entries: BTreeMap<ShareKey, Entry>,
+    /// The sum of [`Entry::bytes`].
+    bytes: usize,
+}
 
 impl StateStore {
     pub fn get(&self, key: &ShareKey) -> Option<&StateValue> {
-        self.0.get(key).map(|entry| &entry.value)
+        self.entries.get(key).map(|entry| &entry.value)
+    }
+
+    pub const fn bytes(&self) -> usize {
+        self.bytes
     }
 
     pub fn count(&self) -> usize {
-        self.0.len()
+        self.entries.len()
     }
 
     pub fn summaries_after<'a>(
@@ -83,11 +96,11 @@ impl StateStore {
         after: Option<&ShareKey>,
     ) -> impl Iterator<Item = (&'a ShareKey, StateSummary)> + use<'a> {
         let start = after.map_or(Bound::Unbounded, Bound::Excluded);
-        self.0.range((start, Bound::Unbounded)).map(|(key, entry)| (key, entry.value.summary))
+        self.entries.range((start, Bound::Unbounded)).map(|(key, entry)| (key, entry.value.summary))
     }
 
     pub fn oldest_snapshot(&self) -> Option<Offset> {
-        self.0.values().map(|entry| entry.snapshot_offset).min()
+        self.entries.values().map(|entry| entry.snapshot_offset).min()
     }
 
     /// Applies a record of the batch at `offset`.
@@ -96,9 +109,10 @@ impl StateStore {
             StateRecord::Snapshot(key, value) => self.replace(key, value, offset),
             StateRecord::Update(key, update) => {
                 // Pruning leaves updates without their snapshot. A later snapshot or a tombstone replaces them.
-                let Some(entry) = self.0.get_mut(&key) else {
+                let Some(entry) = self.entries.get_mut(&key) else {
                     return self.replace(key, update, offset);
                 };
+                self.bytes -= entry.bytes(&key);
                 let StateValue { summary, batches, .. } = &mut entry.value;
                 summary.leader_epoch = summary.leader_epoch.max(update.summary.leader_epoch);
                 if update.summary.start_offset != UNSET_START {
@@ -108,8 +122,9 @@ impl StateStore {
                 *batches = combine(batches, &update.batches, summary.start_offset).into();
                 entry.value.log_epoch = update.log_epoch;
                 entry.updates = entry.updates.saturating_add(1);
+                self.bytes += entry.bytes(&key);
             }
-            StateRecord::Removed(key) => drop(self.0.remove(&key)),
+            StateRecord::Removed(key) => self.forget(&key),
             StateRecord::Unknown => {}
         }
     }
@@ -121,13 +136,21 @@ impl StateStore {
         }
         value.batches = combine(&[], &value.batches, value.summary.start_offset).into();
         // The keys of a group share its id.
-        let neighbours = [self.0.range(..&key).next_back(), self.0.range(&key..).next()];
+        let neighbours =
+            [self.entries.range(..&key).next_back(), self.entries.range(&key..).next()];
         if let Some((other, _)) =
             neighbours.into_iter().flatten().find(|it| it.0.group == key.group)
         {
             key.group = Arc::clone(&other.group);
         }
-        self.0.insert(key, Entry { value, snapshot_offset, updates: 0 });
+        let entry = Entry { value, snapshot_offset, updates: 0 };
+        self.forget(&key);
+        self.bytes += entry.bytes(&key);
+        self.entries.insert(key, entry);
+    }
+
+    fn forget(&mut self, key: &ShareKey) {
+        self.bytes -= self.entries.remove(key).map_or(0, |entry| entry.bytes(key));
     }
 
     pub fn initialize(
@@ -162,7 +185,8 @@ impl StateStore {
         updates_per_snapshot: u32,
         end: LogEnd,
     ) -> Result<CoordinatorRecord, StateError> {
-        let entry = self.0.get_mut(key).ok_or(StateError::Uninitialized)?;
+        let entry = self.entries.get_mut(key).ok_or(StateError::Uninitialized)?;
+        let before = entry.bytes(key);
         let changes = match access {
             Access::Write(update) => entry.write(update)?,
             Access::Read(epoch) => {
@@ -174,6 +198,7 @@ impl StateStore {
                 Vec::new()
             }
         };
+        self.bytes = self.bytes - before + entry.bytes(key);
         if entry.updates >= updates_per_snapshot {
             return Ok(entry.snapshot(key, end));
         }
@@ -182,7 +207,7 @@ impl StateStore {
     }
 
     pub fn remove(&mut self, key: &ShareKey, now_ms: TimestampMs) -> CoordinatorRecord {
-        self.0.remove(key);
+        self.forget(key);
         record::tombstone(key, now_ms)
     }
 
@@ -191,8 +216,12 @@ impl StateStore {
         is_deleted: impl Fn(TopicId) -> bool,
         now_ms: TimestampMs,
     ) -> Vec<CoordinatorRecord> {
-        let removed = self.0.extract_if(.., |key, _| is_deleted(key.partition.topic_id));
-        removed.map(|(key, _)| record::tombstone(&key, now_ms)).collect()
+        let removed = self.entries.extract_if(.., |key, _| is_deleted(key.partition.topic_id));
+        let tombstones = removed.map(|(key, entry)| {
+            self.bytes -= entry.bytes(&key);
+            record::tombstone(&key, now_ms)
+        });
+        tombstones.collect()
     }
 
     /// Repeats up to `count_max` of the states whose snapshots are before an offset.
@@ -202,7 +231,7 @@ impl StateStore {
         count_max: usize,
         end: LogEnd,
     ) -> Vec<CoordinatorRecord> {
-        let cold = self.0.iter_mut().filter(|(_, entry)| entry.snapshot_offset < before);
+        let cold = self.entries.iter_mut().filter(|(_, entry)| entry.snapshot_offset < before);
         cold.take(count_max).map(|(key, entry)| entry.snapshot(key, end)).collect()
     }
 }

@@ -56,7 +56,7 @@ fn image() -> Arc<MetadataImage> {
 
 fn replayed(log: &[Vec<u8>]) -> ShareCoordinator {
     let config = ShareCoordinatorConfig { updates_per_snapshot: 5, ..Default::default() };
-    let mut coordinator = ShareCoordinator::new(config);
+    let mut coordinator = ShareCoordinator::new(config, StateBudget::default());
     // With one record in each batch, offsets are indexes into the log.
     coordinator.set_batch_bytes_max(0);
     for batch in RecordBatches::new(&log.concat()) {
@@ -366,4 +366,20 @@ fn keys_of_groups_with_colons_are_parsed() {
     {
         assert_eq!(ShareKey::parse(invalid), None, "{invalid}");
     }
+}
+
+#[test]
+fn full_budget_refuses_only_new_share_partitions() {
+    let (mut host, budget) = (Host::new(), StateBudget::new(SHARE_STATE_BYTES));
+    host.coordinator.charge = Charge::new(budget.clone());
+    host.call("a", initialize(1, 0)).unwrap();
+    assert!(matches!(host.call("b", initialize(1, 0)), Err(StateError::Memory(_))));
+    host.call("a", initialize(2, 0)).unwrap();
+    let before = budget.used();
+    host.call("a", write((2, 0), 0, &[range(1, 1, 2, 1), range(3, 3, 2, 1)])).unwrap();
+    assert!(budget.used() > before);
+    assert_eq!(replayed(&host.log).store.bytes(), budget.used());
+    host.call("a", Delete).unwrap();
+    assert_eq!(budget.used(), 0);
+    host.call("b", initialize(1, 0)).unwrap();
 }

@@ -142,3 +142,33 @@ fn share_group_settings_outside_their_bounds_are_refused() {
         expect_refusal(&format!("share.{setting}=com.example.PlugIn"), "no Java classes");
     }
 }
+
+#[test]
+fn abandoned_groups_are_limited_and_do_not_stop_others() {
+    with_broker("millrace.group.memory.bytes=1048576", |client| async move {
+        let member = Member::start(&client, "").await;
+        let name = |index: usize| format!("{index:010000}");
+        let visit = async |index| {
+            let request =
+                m::ShareGroupHeartbeatRequest { group_id: name(index).into(), ..join("a") };
+            let response = client.send(&request).await;
+            client.send(&m::ShareGroupHeartbeatRequest { member_epoch: -1, ..request }).await;
+            response
+        };
+        let mut count = 0;
+        while visit(count).await.error_code == 0 {
+            count += 1;
+            assert!(count < 100);
+        }
+        let refusal = visit(count).await;
+        assert_eq!(code(refusal.error_code), ErrorCode::GroupMaxSizeReached);
+        assert!(refusal.error_message.unwrap().contains("millrace.group.memory.bytes"));
+        assert_eq!(client.send(&join("b")).await.error_code, 0);
+        client.produce(batch(-1, 1)).await;
+        assert_eq!(member.fetch().await, [0]);
+        member.acknowledge(0, 0, ACCEPT).await;
+        let groups_names = vec![name(0).into(), name(1).into()];
+        client.send(&m::DeleteGroupsRequest { groups_names }).await;
+        assert_eq!(visit(count).await.error_code, 0);
+    });
+}

@@ -36,6 +36,10 @@ pub const GROUPS: &[(&[&str], &[Test])] = &[
         ],
         &[(STREAMS_GROUPS, "streams_group_settings_outside_their_bounds_are_refused")],
     ),
+    (
+        &["millrace.group.memory.bytes"],
+        &[(SHARE, "abandoned_groups_are_limited_and_do_not_stop_others")],
+    ),
     (&["group.streams.assignors"], &[(STREAMS_GROUPS, "assignors_that_are_plug_ins_are_refused")]),
     (
         &[

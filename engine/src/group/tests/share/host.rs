@@ -28,7 +28,7 @@ pub(super) fn staying(member_id: &str, member_epoch: i32) -> ShareHeartbeatCall 
     }
 }
 
-pub(super) fn joining(member_id: &str) -> ShareHeartbeatCall {
+pub(in crate::group::tests) fn joining(member_id: &str) -> ShareHeartbeatCall {
     let (topics, start_offsets) = (Some(names(&["orders"])), Some(starts(ORDERS, 0..6, END)));
     ShareHeartbeatCall { topics, start_offsets, ..staying(member_id, 0) }
 }
@@ -56,7 +56,7 @@ pub(super) fn assigned(reply: &ShareHeartbeatReply) -> Vec<i32> {
 }
 
 impl Host {
-    pub(super) fn ask<C: TypedCall<GroupCall>>(&mut self, call: C) -> C::Reply {
+    pub(in crate::group::tests) fn ask<C: TypedCall<GroupCall>>(&mut self, call: C) -> C::Reply {
         C::unwrap_reply(self.call(call.into_call()).unwrap())
     }
 

@@ -1,6 +1,6 @@
 //! Tests of share groups.
 
-mod host;
+pub(super) mod host;
 mod membership;
 mod records;
 mod state_changes;

@@ -12,7 +12,7 @@ pub(super) fn internal(name: &str, partitions: i32) -> InternalTopic {
 }
 
 /// Subtopology 0 repartitions `orders`, and subtopology 1 counts the result.
-pub(super) fn counting() -> Topology {
+pub(in crate::group::tests) fn counting() -> Topology {
     let first = Subtopology {
         id: "0".into(),
         source_topics: vec!["orders".into()],

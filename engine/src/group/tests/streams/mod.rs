@@ -1,6 +1,6 @@
 //! Tests of streams groups (KIP-1071).
 
-mod host;
+pub(super) mod host;
 mod membership;
 mod simulation;
 mod topologies;

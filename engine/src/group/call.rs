@@ -11,7 +11,8 @@ pub use super::error::GroupError;
 use super::rebalances::Cause;
 use super::share::call::{
     DescribedShareGroup, ShareAlterOffsetsCall, ShareDeleteOffsetsCall, ShareDescribeCall,
-    ShareHeartbeatCall, ShareHeartbeatReply, SharePartitionsCall, ShareReportCall, StateChange,
+    ShareHeartbeatCall, ShareHeartbeatReply, SharePartitionsCall, SharePendingStartsCall,
+    ShareReportCall, StartOffsets, StateChange,
 };
 use super::streams::call::{
     DescribedStreamsGroup, StreamsDescribeCall, StreamsHeartbeatCall, StreamsHeartbeatReply,
@@ -68,6 +69,8 @@ typed_calls! {
     ShareDescribe(ShareDescribeCall) -> Result<DescribedShareGroup, GroupError>,
     /// Lists the initialized partitions of one share group.
     SharePartitions(SharePartitionsCall) -> Assignment,
+    /// Lists where one share group will start in the partitions of its topics that are not initialized.
+    SharePendingStarts(SharePendingStartsCall) -> StartOffsets,
     /// Begins to set start offsets of an empty share group.
     ShareAlterOffsets(ShareAlterOffsetsCall) -> Result<Option<StateChange>, GroupError>,
     /// Begins to delete offsets of an empty share group.
@@ -101,7 +104,8 @@ impl GroupCall {
             | Self::ConsumerDescribe(_)
             | Self::StreamsDescribe(_)
             | Self::ShareDescribe(_)
-            | Self::SharePartitions(_) => return &[],
+            | Self::SharePartitions(_)
+            | Self::SharePendingStarts(_) => return &[],
         })
     }
 
@@ -128,6 +132,7 @@ impl GroupCall {
             | Self::ShareHeartbeat(_)
             | Self::ShareDescribe(_)
             | Self::SharePartitions(_)
+            | Self::SharePendingStarts(_)
             | Self::ShareReport(_)
             | Self::StreamsHeartbeat(_)
             | Self::StreamsDescribe(_) => false,

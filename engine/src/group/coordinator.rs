@@ -48,7 +48,7 @@ pub enum ReplayOutcome {
 #[derive(Debug)]
 pub struct GroupCoordinator {
     config: GroupConfig,
-    metadata: KnownMetadata,
+    pub(super) metadata: KnownMetadata,
     pub(super) groups: Groups,
     pub(super) offsets: OffsetStore,
     pub(super) timers: Timers,
@@ -200,6 +200,7 @@ impl Coordinator for GroupCoordinator {
             GroupCall::SharePartitions(it) => {
                 ctx.reply(token, share_calls::partitions(groups, &it))
             }
+            GroupCall::SharePendingStarts(it) => share_calls::pending(groups, &it, token, ctx),
             GroupCall::ShareAlterOffsets(call) => share_calls::alter(groups, call, token, ctx),
             GroupCall::ShareDeleteOffsets(call) => share_calls::delete(groups, &call, token, ctx),
             GroupCall::ShareReport(call) => share_calls::report(groups, &call, token, ctx),

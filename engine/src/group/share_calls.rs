@@ -7,7 +7,7 @@ use super::membership::validate_new_group_id;
 use super::share::ShareGroup;
 use super::share::call::{
     ShareAlterOffsetsCall, ShareDeleteOffsetsCall, ShareDescribeCall, ShareHeartbeatCall,
-    SharePartitionsCall, ShareReportCall,
+    SharePartitionsCall, SharePendingStartsCall, ShareReportCall,
 };
 use super::share::record::Share;
 use super::{GroupError, GroupReply, Groups};
@@ -69,6 +69,17 @@ pub(super) fn describe(groups: &mut Groups, call: &ShareDescribeCall) -> GroupRe
 pub(super) fn partitions(groups: &mut Groups, call: &SharePartitionsCall) -> GroupReply {
     let found = find::<Share>(groups, &call.group_id);
     GroupReply::SharePartitions(found.map(|group| group.initialized(|_| true)).unwrap_or_default())
+}
+
+pub(super) fn pending(
+    groups: &mut Groups,
+    call: &SharePendingStartsCall,
+    token: Token,
+    ctx: &mut Context<'_>,
+) {
+    let found = find::<Share>(groups, &call.group_id);
+    let starts = found.map(|group| group.pending_starts(&ctx.metadata.image.topics));
+    ctx.reply(token, GroupReply::SharePendingStarts(starts.unwrap_or_default()));
 }
 
 /// Runs a call on its group. A missing group is created only if the call stores something in it.

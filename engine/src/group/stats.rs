@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use super::call::{GroupState, GroupType};
 use super::coordinator::GroupCoordinator;
+use super::kind::Group;
 use super::offsets::CommittedOffsets;
 use super::rebalances::Rebalances;
+use super::share::call::StartOffsets;
 
 /// A group with its committed offsets.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,6 +23,8 @@ pub struct GroupStats {
     pub members: usize,
     /// The committed offsets.
     pub offsets: Vec<CommittedOffsets>,
+    /// Where a share group will start in partitions that have no state yet.
+    pub pending_starts: StartOffsets,
     /// Why it has rebalanced lately.
     pub rebalances: Rebalances,
 }
@@ -44,6 +48,10 @@ impl GroupCoordinator {
             state: group.state(),
             members: group.size(),
             offsets: self.offsets.committed(group_id),
+            pending_starts: match group {
+                Group::Share(share) => share.pending_starts(&self.metadata.image.topics),
+                _ => StartOffsets::new(),
+            },
             rebalances: self.rebalances.of(group_id),
         })
     }

@@ -160,7 +160,7 @@ impl Shard {
         for (partition, coordinator) in self.coordinators.groups_from(first) {
             let after = call.after.as_ref().filter(|(of, _)| *of == partition);
             for group in coordinator.stats_after(after.map(|(_, group_id)| &**group_id)) {
-                size += 1 + group.offset_count();
+                size += 1 + group.offset_count() + group.pending_starts.len();
                 let group_id = Arc::clone(&group.group_id);
                 items.push(group);
                 if size >= INVENTORY_SLICE_ITEMS {

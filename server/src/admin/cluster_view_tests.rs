@@ -44,6 +44,7 @@ fn reports() -> Vec<ShardReport> {
         state: GroupState::Stable,
         members: 2,
         offsets: vec![("t".into(), vec![(0, 10), (1, 3), (2, 0), (3, 9)])],
+        pending_starts: Default::default(),
         rebalances: Default::default(),
     };
     let sent = |records| KeyedCounters {

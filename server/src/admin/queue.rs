@@ -268,6 +268,7 @@ pub async fn take_inventory<E: Env>(ctx: &Broker<E>, groups_max: usize) -> Inven
             break;
         }
     }
+    let shares = ShareInventory::take(ctx, &groups, groups_max).await;
     let image = ctx.image();
     Inventory {
         wall_ms: client.env().wall_ms(),
@@ -275,7 +276,7 @@ pub async fn take_inventory<E: Env>(ctx: &Broker<E>, groups_max: usize) -> Inven
         groups,
         has_more_groups,
         group_counts,
-        shares: ShareInventory::take(ctx, groups_max).await,
+        shares,
         counters: ctx.metrics.keyed(|topic| image.topics.by_id(topic).is_some()),
         tiering: ctx.tiering.get().map(|tiering| tiering.current_stats()),
     }

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use millrace_engine::group::stats::GroupStats;
 use millrace_engine::io::Env;
 use millrace_engine::metadata::MetadataImage;
 use millrace_engine::shard::inventory::{ListShareStates, LogStats};
@@ -45,12 +46,16 @@ pub struct ShareInventory {
 }
 
 impl ShareInventory {
-    /// Each stored share partition with the name of its topic and its progress.
+    /// Each share partition with the name of its topic and its progress.
     pub fn progress(&self) -> impl ExactSizeIterator<Item = (&ShareKey, &str, Offset)> {
         self.progress.iter().map(|series| (&series.key, &*series.topic, series.value))
     }
 
-    pub(super) async fn take<E: Env>(broker: &Broker<E>, max: usize) -> Self {
+    pub(super) async fn take<E: Env>(
+        broker: &Broker<E>,
+        groups: &[Vec<GroupStats>],
+        max: usize,
+    ) -> Self {
         let (client, image) = (&broker.client, broker.image());
         let (mut progress, mut after) = (Vec::new(), None);
         loop {
@@ -64,6 +69,17 @@ impl ShareInventory {
                 break;
             }
         }
+        // Only the group coordinator knows of partitions that were added while the group was empty.
+        let pending = groups.iter().flatten().flat_map(|group| {
+            group.pending_starts.iter().filter_map(|(&partition, &start)| {
+                Series::new(
+                    &image,
+                    ShareKey { group: Arc::clone(&group.group_id), partition },
+                    start,
+                )
+            })
+        });
+        progress.extend(pending.take(max.saturating_add(1)));
         let mut led = broker.share.stats(client.env().now());
         led.sort_by_key(|(_, stats)| urgency(stats));
         let deliveries = led.into_iter().filter_map(|(key, stats)| Series::new(&image, key, stats));

@@ -1,12 +1,16 @@
 //! DescribeShareGroupOffsets, versions 0 and 1.
 //!
 //! Returns the start offsets of share groups, and from version 1 their lag (KIP-1226). As in Kafka, a missing group, topic or partition is
-//! no error, but has no offsets. Unlike in Kafka, a partition has an error if its share coordinator does not answer.
+//! no error, but has no offsets. Unlike in Kafka, a partition has an error if its share coordinator does not answer, deleted records
+//! are no lag, and partitions that were added while the group was empty have a lag.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
-use millrace_engine::group::share::call::SharePartitionsCall;
+use millrace_engine::group::share::call::{
+    SharePartitionsCall, SharePendingStartsCall, StartOffsets,
+};
 use millrace_engine::io::Env;
 use millrace_engine::shard::call::Isolation;
 use millrace_engine::share::state::{ShareKey, StateSummary, UNSET_START};
@@ -34,6 +38,9 @@ use crate::protocol::messages::{
 /// How long a request waits for share coordinators.
 const WAIT_MS: u64 = 15_000;
 
+/// For each group, where it will start in the partitions that have no state yet.
+type PendingStarts = BTreeMap<String, StartOffsets>;
+
 pub(super) async fn handle<E: Env>(
     broker: &Broker<E>,
     context: &RequestContext,
@@ -43,15 +50,16 @@ pub(super) async fn handle<E: Env>(
     let mut seen = BTreeSet::new();
     request.groups.retain(|group| group.topics.is_some() || seen.insert(group.group_id.clone()));
     let mut groups = Vec::with_capacity(request.groups.len());
+    let mut pending = PendingStarts::new();
     for group in request.groups {
-        let (topics, error) = match list_topics(broker, context, &group).await {
+        let (topics, error) = match list_topics(broker, context, &group, &mut pending).await {
             Ok(topics) => (topics, ApiError::NONE),
             Err(error) => (Vec::new(), error),
         };
         let ApiError { code: error_code, message: error_message } = error;
         groups.push(ResponseGroup { group_id: group.group_id, topics, error_code, error_message });
     }
-    set_offsets(broker, &mut groups, context.version() >= 1).await;
+    set_offsets(broker, &mut groups, &pending, context.version() >= 1).await;
     DescribeShareGroupOffsetsResponse { groups, ..Default::default() }
 }
 
@@ -60,9 +68,17 @@ async fn list_topics<E: Env>(
     broker: &Broker<E>,
     context: &RequestContext,
     group: &RequestGroup,
+    pending: &mut PendingStarts,
 ) -> Result<Vec<ResponseTopic>, ApiError> {
     SHARE.check_enabled(broker)?;
     broker.authorize(context, Operation::Describe, Resource::Group(&group.group_id))?;
+    let group_id = group.group_id.as_str();
+    if !pending.contains_key(group_id) {
+        let call = SharePendingStartsCall { group_id: group_id.to_owned() };
+        // Brokers other than the coordinator also answer for named partitions, from the stored state alone.
+        let starts = fanout::call_group(&broker.client, group_id, call).await.unwrap_or_default();
+        pending.insert(group_id.to_owned(), starts);
+    }
     let image = broker.image();
     if let Some(requested) = &group.topics {
         let topics = requested.iter().map(|topic| {
@@ -76,7 +92,10 @@ async fn list_topics<E: Env>(
     }
     let call = SharePartitionsCall { group_id: group.group_id.to_string() };
     let all = fanout::call_group(&broker.client, &group.group_id, call).await;
-    let all = all.map_err(|error| error.error_code())?;
+    let mut all = all.map_err(|error| error.error_code())?;
+    for id in pending[group_id].keys() {
+        all.entry(id.topic_id).or_default().insert(id.partition);
+    }
     let topics = all.into_iter().filter_map(|(topic_id, indexes)| {
         let name = &*image.topics.by_id(topic_id)?.name;
         let partitions = indexes.into_iter().map(|index| without_offset(index, None)).collect();
@@ -97,8 +116,13 @@ fn without_offset(partition_index: i32, error: Option<ErrorCode>) -> ResponsePar
     }
 }
 
-/// Fills in the partitions that exist. All groups share one look at the end of each log.
-async fn set_offsets<E: Env>(broker: &Broker<E>, groups: &mut [ResponseGroup], includes_lag: bool) {
+/// Fills in the partitions that exist. All groups share one look at each log.
+async fn set_offsets<E: Env>(
+    broker: &Broker<E>,
+    groups: &mut [ResponseGroup],
+    pending: &PendingStarts,
+    includes_lag: bool,
+) {
     let (env, image, mut wanted) = (broker.client.env(), broker.image(), Vec::new());
     for group in groups.iter_mut().filter(|group| !group.group_id.is_empty()) {
         let group_id = Arc::<str>::from(group.group_id.as_str());
@@ -114,7 +138,14 @@ async fn set_offsets<E: Env>(broker: &Broker<E>, groups: &mut [ResponseGroup], i
         }
     }
     let keys = wanted.iter().map(|(key, _)| key.clone());
-    let read = async |key: &ShareKey| state_store::summary(broker, key).await;
+    let read = async |key: &ShareKey| {
+        let mut summary = state_store::summary(broker, key).await?;
+        let start = pending.get(&*key.group).and_then(|starts| starts.get(&key.partition));
+        if let Some(&start) = start.filter(|_| summary.start_offset == UNSET_START) {
+            (summary.start_offset, summary.delivery_complete_count) = (start, 0);
+        }
+        Ok(summary)
+    };
     let summaries = for_each(env, env.now().plus_ms(WAIT_MS), keys, read).await;
     let has_lag =
         |it: StateSummary| includes_lag && it.start_offset >= 0 && it.delivery_complete_count >= 0;
@@ -122,6 +153,10 @@ async fn set_offsets<E: Env>(broker: &Broker<E>, groups: &mut [ResponseGroup], i
     let partitions = with_lag.map(|(key, _)| key.partition).collect();
     let deadline = env.now().plus_ms(log_ends::WAIT_MS);
     let ends = log_ends::find(broker, partitions, Isolation::Uncommitted, deadline).await;
+    let reachable = ends.iter().filter(|(_, end)| end.is_ok()).map(|(id, _)| *id).collect();
+    let starts =
+        log_ends::find_starts(broker, reachable, env.now().plus_ms(log_ends::WAIT_MS)).await;
+    let log_of = |id: TopicPartition| ends[&id].and_then(|end| Ok(starts[&id]?..end));
     for (key, response) in wanted {
         let partition_index = response.partition_index;
         let described = summaries[&key].and_then(|summary| {
@@ -129,7 +164,7 @@ async fn set_offsets<E: Env>(broker: &Broker<E>, groups: &mut [ResponseGroup], i
                 partition_index,
                 start_offset: summary.start_offset,
                 leader_epoch: summary.leader_epoch,
-                lag: if has_lag(summary) { lag(summary, ends[&key.partition]?) } else { -1 },
+                lag: if has_lag(summary) { lag(summary, log_of(key.partition)?) } else { -1 },
                 ..ResponsePartition::default()
             })
         });
@@ -137,8 +172,9 @@ async fn set_offsets<E: Env>(broker: &Broker<E>, groups: &mut [ResponseGroup], i
     }
 }
 
-/// The start offset can be beyond the end if Kafka has stored it, or after an unclean election.
-fn lag(summary: StateSummary, end: Offset) -> i64 {
+/// The start offset can be beyond the end if Kafka has stored it, or after an unclean election. If it is before the log, the
+/// summary does not say which finished records remain, and the result is an upper bound.
+fn lag(summary: StateSummary, log: Range<Offset>) -> i64 {
     let finished = summary.start_offset.saturating_add(summary.delivery_complete_count.into());
-    end.saturating_sub(finished).max(0)
+    log.end.saturating_sub(finished.max(log.start)).max(0)
 }

@@ -173,3 +173,10 @@ pub struct DescribedShareMember {
     /// The member's partitions.
     pub assignment: Assignment,
 }
+
+/// Asks for the start offsets that share coordinators do not have yet.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SharePendingStartsCall {
+    /// The group.
+    pub group_id: String,
+}

@@ -1,6 +1,6 @@
 //! What a share group has beyond its epochs: its subscriptions, and the partitions that have state.
 
-use super::call::{DescribedShareGroup, DescribedShareMember, Lease};
+use super::call::{DescribedShareGroup, DescribedShareMember, Lease, StartOffsets};
 use super::partitions::StatePartitions;
 use super::record::{Share, ShareGroupMetadataValue, ShareProfile};
 use crate::coordinator::budget::Growth;
@@ -11,6 +11,7 @@ use crate::group::epochs::{EpochGroup, Protocol};
 use crate::group::memory::{name_bytes, names_bytes};
 use crate::group::{GroupConfig, GroupError, GroupState, MemberTiming};
 use crate::limits::SHARE_STATE_BYTES;
+use crate::metadata::topics::Topics;
 use crate::types::{Nanos, TopicPartition};
 
 pub(in crate::group) type ShareGroup = EpochGroup<Share>;
@@ -137,6 +138,20 @@ impl ShareGroup {
         let topics = self.own.partitions.topics.iter();
         let topics = topics.filter(|(_, it)| !it.initialized.is_empty() && is_wanted(&it.name));
         topics.map(|(id, topic)| (*id, topic.initialized.clone())).collect()
+    }
+
+    /// The known starts of the partitions that the next heartbeat will initialize, such as those added while the group was empty.
+    pub(in crate::group) fn pending_starts(&self, topics: &Topics) -> StartOffsets {
+        let mut pending = StatePartitions::default();
+        for (id, known) in self.own.partitions.topics.iter().filter(|(_, it)| it.has_partitions()) {
+            if let Some(topic) =
+                topics.by_id(*id).filter(|it| it.partitions.len() > known.initialized.len())
+            {
+                pending.topics.insert(*id, known.clone());
+                pending.add_missing(topic, None);
+            }
+        }
+        pending.known_starts().into_iter().filter(|(_, start)| *start >= 0).collect()
     }
 
     pub(in crate::group) fn describe(&self) -> DescribedShareGroup {

@@ -13,6 +13,7 @@ use millrace_engine::types::{Nanos, Offset, TopicPartition};
 
 use super::{log_ends, state_changes, state_store};
 use crate::api::Broker;
+use crate::api::leader::Leader;
 use crate::api::simulated_broker::{self, Client};
 use crate::cluster::test_follower::start_follower;
 use crate::cluster::test_node::{on_shard, start_node};
@@ -257,6 +258,41 @@ fn altered_offsets_stay_within_the_log_and_lag_is_never_negative() {
         assert_eq!(alter(client, 0, 0).await, ErrorCode::NonEmptyGroup);
         advance(client, 1, 1).await;
         assert_eq!(offsets(client, None).await, [(1, 1)]);
+    });
+}
+
+#[test]
+fn lag_of_an_empty_group_has_new_partitions_and_no_deleted_records() {
+    use m::create_partitions::CreatePartitionsRequestTopic;
+    use m::delete_records::{DeleteRecordsRequestPartition, DeleteRecordsRequestTopic};
+    with_topic(async |client| {
+        assert_eq!(alter(client, 0, 1).await, ErrorCode::None);
+        for (offset, lag) in [(1, 2), (2, 1), (3, 0)] {
+            let partitions = vec![DeleteRecordsRequestPartition { partition_index: 0, offset }];
+            let topics = vec![DeleteRecordsRequestTopic { name: TOPIC.into(), partitions }];
+            client.send(&m::DeleteRecordsRequest { topics, timeout_ms: 1_000 }).await;
+            assert_eq!(offsets(client, None).await, [(1, lag)]);
+        }
+        let topics =
+            vec![CreatePartitionsRequestTopic { name: TOPIC.into(), count: 2, assignments: None }];
+        client
+            .send(&m::CreatePartitionsRequest { topics, timeout_ms: 1_000, validate_only: false })
+            .await;
+        client.sleep_ms(1_000).await;
+        let added = TopicPartition { partition: 1, ..key(client).partition };
+        let leader = Leader::of(&client.broker, &client.broker.share.leaders, added).unwrap();
+        leader
+            .append(single_record(BatchOptions::default(), -1, None, None).unwrap())
+            .await
+            .unwrap();
+        // The first member stores the state, which changes neither the response nor the metrics.
+        for _ in 0..2 {
+            assert_eq!(offsets(client, None).await, [(1, 0), (0, 1)]);
+            let shares = crate::admin::queue::take_inventory(&client.broker, 10).await.shares;
+            let of_added = shares.progress().filter(|(key, ..)| key.partition == added);
+            assert_eq!(Vec::from_iter(of_added.map(|(.., offset)| offset)), [0]);
+            assert_eq!(beat(client, "a", 0, &[TOPIC]).await, Ok(1));
+        }
     });
 }
 

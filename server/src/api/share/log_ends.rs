@@ -1,4 +1,4 @@
-//! Asks the leaders of partitions, on any broker, for their end offsets: now, or when a group joined.
+//! Asks the leaders of partitions, on any broker, where their logs start, and where they end: now, or when a group joined.
 
 use std::collections::BTreeMap;
 
@@ -27,6 +27,22 @@ pub(in crate::api) async fn find<E: Env>(
     deadline: Nanos,
 ) -> Results<TopicPartition, Offset> {
     let ask = async |id: &TopicPartition| leader_of(broker, *id)?.end(isolation).await;
+    ask_all(broker, partitions, deadline, &ask).await
+}
+
+/// Finds the first offsets that are not deleted, or 0 if the leader does not let this broker ask. Retries failures until the deadline.
+pub(in crate::api) async fn find_starts<E: Env>(
+    broker: &Broker<E>,
+    partitions: Vec<TopicPartition>,
+    deadline: Nanos,
+) -> Results<TopicPartition, Offset> {
+    let ask = async |id: &TopicPartition| match leader_of(broker, *id)?
+        .offset(OffsetSpec::Earliest, Isolation::Uncommitted)
+        .await
+    {
+        Err(ErrorCode::TopicAuthorizationFailed) => Ok(0),
+        result => result,
+    };
     ask_all(broker, partitions, deadline, &ask).await
 }
 

@@ -85,6 +85,7 @@ impl GroupCall {
         std::slice::from_ref(match self {
             Self::Join(call) => &call.group_id,
             Self::Sync(call) => &call.group_id,
+            Self::Heartbeat(call) => &call.group_id,
             Self::Leave(call) => &call.group_id,
             Self::OffsetCommit(call) => &call.group_id,
             Self::ConsumerHeartbeat(call) => &call.group_id,
@@ -96,8 +97,7 @@ impl GroupCall {
             Self::ShareReport(call) => &call.group_id,
             Self::TxnOffsetCommit(call) => &call.commit.group_id,
             Self::Delete(call) => return &call.group_ids,
-            Self::Heartbeat(_)
-            | Self::OffsetFetch(_)
+            Self::OffsetFetch(_)
             | Self::OffsetDelete(_)
             | Self::Describe(_)
             | Self::List(_)

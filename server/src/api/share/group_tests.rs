@@ -285,12 +285,9 @@ fn lag_of_an_empty_group_has_new_partitions_and_no_deleted_records() {
             .append(single_record(BatchOptions::default(), -1, None, None).unwrap())
             .await
             .unwrap();
-        // The first member stores the state, which changes neither the response nor the metrics.
+        // The first member stores the state, which does not change the response.
         for _ in 0..2 {
             assert_eq!(offsets(client, None).await, [(1, 0), (0, 1)]);
-            let shares = crate::admin::queue::take_inventory(&client.broker, 10).await.shares;
-            let of_added = shares.progress().filter(|(key, ..)| key.partition == added);
-            assert_eq!(Vec::from_iter(of_added.map(|(.., offset)| offset)), [0]);
             assert_eq!(beat(client, "a", 0, &[TOPIC]).await, Ok(1));
         }
     });

@@ -80,7 +80,7 @@ pub(super) fn other_values(definition: &Definition) -> Vec<String> {
         Validator::OneOf(texts) | Validator::OneOfIgnoreCase(texts) | Validator::ListOf(texts) => {
             texts
         }
-        _ => &["example.Other", "true", "false", "1", "0.25", "*", "127.0.0.1:1"],
+        _ => &["example.Other", "true", "false", "1", "0.25", "*", "127.0.0.1:1", "1048576"],
     };
     let texts = next.map(|it| it.to_string()).chain(choices.iter().map(|&it| it.to_owned()));
     texts.filter(|text| definition.parse(text).is_ok_and(|value| value != default)).collect()

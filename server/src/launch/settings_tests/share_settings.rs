@@ -4,7 +4,8 @@ use millrace_engine::metadata::controller::topic_name::SHARE_GROUP_STATE;
 
 use super::consumer_groups::expect_refusal;
 use super::share_member::{ACCEPT, Member, RELEASE, join};
-use super::{GROUP, batch, code, with_broker};
+use super::{GROUP, TOPIC, batch, code, with_broker};
+use crate::admin::queue::take_inventory;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages as m;
 
@@ -170,5 +171,29 @@ fn abandoned_groups_are_limited_and_do_not_stop_others() {
         let groups_names = vec![name(0).into(), name(1).into()];
         client.send(&m::DeleteGroupsRequest { groups_names }).await;
         assert_eq!(visit(count).await.error_code, 0);
+    });
+}
+
+#[test]
+fn metrics_have_the_partitions_that_were_added_while_the_group_was_empty() {
+    with_broker("", |client| async move {
+        Member::start(&client, "").await;
+        client.send(&m::ShareGroupHeartbeatRequest { member_epoch: -1, ..join("a") }).await;
+        let topics = vec![m::create_partitions::CreatePartitionsRequestTopic {
+            name: TOPIC.into(),
+            count: 2,
+            assignments: None,
+        }];
+        client
+            .send(&m::CreatePartitionsRequest { topics, timeout_ms: 1_000, validate_only: false })
+            .await;
+        // The next member stores their state, which does not change the metrics.
+        for _ in 0..2 {
+            client.sleep_ms(1_000).await;
+            let shares = take_inventory(&client.broker, 10).await.shares;
+            let added = shares.progress().filter(|(key, ..)| key.partition.partition == 1);
+            assert_eq!(Vec::from_iter(added.map(|(.., offset)| offset)), [0]);
+            assert_eq!(client.send(&join("a")).await.error_code, 0);
+        }
     });
 }

@@ -31,7 +31,10 @@ impl ShareGroup {
         if let Some(names) = &call.topics {
             let topics = names.iter().filter_map(|name| ctx.metadata.image.topics.by_name(name));
             let has_new = topics.clone().any(|topic| self.own.partitions.is_new(topic.id));
-            if has_new && call.start_offsets.is_none() {
+            let unset = topics.clone().filter(|topic| {
+                !self.is_subscribed(&topic.name) && self.own.partitions.has_unset_starts(topic.id)
+            });
+            if (has_new || unset.clone().next().is_some()) && call.start_offsets.is_none() {
                 return Ok(ShareHeartbeatReply {
                     needs_start_offsets: true,
                     heartbeat_interval_ms,
@@ -40,6 +43,7 @@ impl ShareGroup {
             }
             // This record precedes the member's. Otherwise, a crash between them would make the topics look newly created.
             let mut partitions = self.own.partitions.clone();
+            unset.for_each(|topic| partitions.set_starts(topic, call));
             topics.for_each(|topic| partitions.add_missing(topic, Some(call)));
             if has_new {
                 self.check_room(&partitions, ctx)?;

@@ -25,6 +25,7 @@ impl ShareGroup {
         }
         for (id, start) in &starts {
             let Some(topic) = topics.by_id(id.topic_id) else { continue };
+            partitions.add_unset(topic);
             // An initialized partition has state whether or not the change succeeds, so a failure leaves nothing to finish.
             let known = partitions.entry(topic.id, &topic.name);
             if !known.initialized.contains(&id.partition) {

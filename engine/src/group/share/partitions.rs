@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::call::{JoinPoint, JoinPoints, ShareHeartbeatCall, StartOffsets};
 use crate::metadata::topics::{NO_LEADER, TopicImage, Topics};
+use crate::share::state::UNSET_START;
 use crate::types::{Offset, TopicId, TopicPartition};
 
 /// The topics that a share group has state for.
@@ -59,6 +60,30 @@ impl StatePartitions {
 
     pub(super) fn is_new(&self, id: TopicId) -> bool {
         !self.topics.get(&id).is_some_and(StateTopic::has_partitions)
+    }
+
+    /// Whether the first subscriber of a topic has to say where the group starts in some of its partitions.
+    pub(super) fn has_unset_starts(&self, id: TopicId) -> bool {
+        let mut starts = self.topics.get(&id).into_iter().flat_map(|it| it.initializing.values());
+        starts.any(|start| *start == Start::At(UNSET_START))
+    }
+
+    /// Notes the partitions of a topic that is new to the group, so that they are not taken for ones that were added later.
+    pub(super) fn add_unset(&mut self, topic: &TopicImage) {
+        if self.is_new(topic.id) {
+            let starts = all_partitions(topic).map(|id| (id.partition, Start::At(UNSET_START)));
+            self.entry(topic.id, &topic.name).initializing.extend(starts);
+        }
+    }
+
+    /// Takes the starts that [`Self::add_unset`] has left open from a call.
+    pub(super) fn set_starts(&mut self, topic: &TopicImage, call: &ShareHeartbeatCall) {
+        for (&partition, start) in &mut self.entry(topic.id, &topic.name).initializing {
+            if *start == Start::At(UNSET_START) {
+                let id = TopicPartition { topic_id: topic.id, partition };
+                *start = Start::of_call(call, id).unwrap_or(*start);
+            }
+        }
     }
 
     /// Marks the partitions of a topic that have no state as initializing. `call` applies only if the topic is new to the group. All

@@ -89,6 +89,21 @@ fn partitions_and_topics_that_appear_after_the_subscription_start_at_their_begin
 }
 
 #[test]
+fn partitions_that_a_first_reset_leaves_out_start_where_the_first_member_joins() {
+    let mut host = Host::new();
+    let change = host.ask(altering(starts(ORDERS, 0..1, 7))).unwrap().unwrap();
+    assert_eq!(change.initialize, starts(ORDERS, 0..1, 7));
+    host.ask(success(&change)).unwrap();
+    host.reload();
+    host.grow_topic("orders", ORDERS, 8);
+    let join = |start_offsets| ShareHeartbeatCall { start_offsets, ..joining("a") };
+    assert!(host.ask(join(None)).unwrap().needs_start_offsets);
+    let change = host.ask(join(Some(starts(ORDERS, 0..8, END)))).unwrap().change.unwrap();
+    let expected = starts(ORDERS, 1..6, END).into_iter().chain(starts(ORDERS, 6..8, 0));
+    assert_eq!(change.initialize, expected.collect());
+}
+
+#[test]
 fn topic_that_is_deleted_during_its_initialization_is_forgotten() {
     let mut host = Host::new();
     let change = host.ask(joining("a")).unwrap().change.unwrap();

@@ -55,6 +55,8 @@ pub struct BrokerSignals {
     pub quota_usage: QuotaUsage,
     /// The number of share sessions on all shards.
     pub share_sessions: Arc<AtomicUsize>,
+    /// The sum of their numbers of partitions.
+    pub share_session_partitions: Arc<AtomicUsize>,
 }
 
 impl BrokerSignals {
@@ -89,6 +91,7 @@ impl BrokerSignals {
             overdue_reads: (0..shards).map(|_| AtomicUsize::new(0)).collect(),
             throttled: ThrottledTransfers::default(),
             share_sessions: Arc::default(),
+            share_session_partitions: Arc::default(),
             quota_usage: QuotaUsage::default(),
         }
     }

@@ -1,14 +1,31 @@
 //! ReadShareGroupStateSummary, versions 0 to 1.
 //!
 //! Returns the progress of share partitions. As in Kafka, the leader epoch in the request has no effect.
+//! The request also carries notices for the leaders of share partitions.
 
+use std::rc::Rc;
+
+use millrace_engine::io::Env;
 use millrace_engine::share::coordinator::{StateError, StateOperation, StateReply};
 
-use super::share::state_requests::StateRequest;
-pub(super) use super::share::state_requests::handle;
+use super::share::notices;
+use super::share::state_requests::{self, StateRequest};
+use super::{Broker, RequestContext};
 use crate::protocol::messages::read_share_group_state_summary::{
-    ReadShareGroupStateSummaryRequest, ReadShareGroupStateSummaryResponsePartition,
+    ReadShareGroupStateSummaryRequest, ReadShareGroupStateSummaryResponse,
+    ReadShareGroupStateSummaryResponsePartition,
 };
+
+pub(super) async fn handle<E: Env>(
+    broker: &Rc<Broker<E>>,
+    context: &RequestContext,
+    request: ReadShareGroupStateSummaryRequest,
+) -> ReadShareGroupStateSummaryResponse {
+    if request.topics.iter().flat_map(|topic| &topic.partitions).any(|it| it.notice != 0) {
+        return notices::handle(broker, context, request).await;
+    }
+    state_requests::handle(broker, context, request).await
+}
 
 impl StateRequest for ReadShareGroupStateSummaryRequest {
     fn operation(_: &Self::Partition) -> Result<StateOperation, StateError> {

@@ -1,7 +1,7 @@
 //! ShareFetch, versions 1 and 2.
 //!
 //! Applies the acknowledgements of a member of a share group, and acquires records for it while they are being stored. Batches are sent
-//! whole, as for Fetch. `batch_size` is a hint that this broker does not need: adjacent ranges of acquired records are merged.
+//! whole, as for Fetch. As in Kafka, `batch_size` divides the ranges of acquired records at the ends of batches.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -61,9 +61,12 @@ pub(super) async fn handle<E: Env>(
 
 fn limits<E: Env>(broker: &Broker<E>, request: &ShareFetchRequest) -> Limits {
     let bytes_cap = usize::try_from(broker.config.fetch.bytes_max).unwrap_or(usize::MAX);
+    let is_strict = request.share_acquire_mode == RECORD_LIMIT_MODE;
+    let is_divided = !is_strict && request.batch_size > 0;
     Limits {
         records: request.max_records.into(),
-        is_strict: request.share_acquire_mode == RECORD_LIMIT_MODE,
+        is_strict,
+        range_offsets: if is_divided { request.batch_size.into() } else { i64::MAX },
         bytes_min: usize::try_from(request.min_bytes).unwrap_or(0),
         bytes_max: usize::try_from(request.max_bytes).unwrap_or(0).min(bytes_cap),
         deadline: broker
@@ -135,7 +138,9 @@ async fn fetch<E: Env>(
         request.is_renew_ack,
     );
     let mut delivery = Delivery::new(broker, context, &session);
-    let mut partitions = Partitions::new();
+    // As in Kafka, a fetch that reads lists the partitions that are new in the session, even without records.
+    let added = session.added.iter().filter(|_| request.max_bytes > 0);
+    let mut partitions: Partitions = added.map(|id| (*id, Default::default())).collect();
     let quota = broker.quota(context, QuotaKind::Fetch);
     if limits.records > 0
         && let Some(allowed) =

@@ -29,6 +29,7 @@ class Session:
     def __init__(self, probe: Probe, group: str, topic: str = TOPIC, member: str = "a", broker: int = 1) -> None:
         self.probe, self.group, self.member, self.broker = probe, group, member, broker
         self.topic_id, self.epoch = probe.topic_ids.get(topic, UNKNOWN_ID), OPEN
+        self.response: Message = {}
 
     def request(self, partition: Message | None = None, **fields: object) -> Message:
         return {"GroupId": self.group, "MemberId": self.member, "ShareSessionEpoch": self.epoch,
@@ -42,6 +43,7 @@ class Session:
         response = self.probe.ask(api, case, request, [self.broker]) if case else self.probe.call(self.broker, api, request)
         if response.get("ErrorCode") == 0:
             self.epoch = request["ShareSessionEpoch"] + 1
+        self.response = response
         return response
 
     def fetch(self, case: str, partition: Message | None = None, **fields: object) -> Message:
@@ -138,10 +140,34 @@ def ask_limits(probe: Probe) -> None:
         session.fetch(case, MaxRecords=limit)
 
 
+def ask_batch_sizes(probe: Probe) -> None:
+    """Other answers are compared offset by offset."""
+    for size in (1, 3, 4):
+        session = new_session(probe, f"batch size {size}")
+        session.acquire(f"batch size {size}", BatchSize=size)
+        found = session.response["Responses"][0]["Partitions"][0]["AcquiredRecords"]
+        next(reversed(probe.answers.values()))["RangeEnds"] = [each["LastOffset"] for each in found]
+
+
+def ask_empty_partitions(probe: Probe) -> None:
+    first = new_session(probe, "drained")
+    first.acquire("all records")
+    opened, extended = (Session(probe, first.group, member=member) for member in "bc")
+    opened.fetch("opens with an empty partition")
+    opened.fetch("empty partition again")
+    extended.fetch("opens without partitions", Topics=[])
+    extended.fetch("adds and forgets a partition", ForgottenTopicsData=[{"TopicId": first.topic_id, "Partitions": [0]}])
+    extended.fetch("adds an empty partition")
+    Session(probe, first.group, member="d").fetch("opens with limits of 0", **NO_RECORDS)
+
+
 def ask_version_2(probe: Probe) -> None:
     session = new_session(probe, "renewals")
     for case in ("record limit", "record limit across batches"):
         session.acquire(case, ShareAcquireMode=RECORD_LIMIT, MaxRecords=2)
+    session.acknowledge("sent but not acquired", ranges((4, 4, ACCEPT)))
+    session.acknowledge("partly acquired", ranges((3, 4, ACCEPT)))
+    session.acknowledge("after the sent batch", ranges((4, 5, ACCEPT)))
     session.ask_both("renewal with limits", ranges((0, 1, RENEW)), IsRenewAck=True)
     session.fetch("renewal", ranges((0, 1, RENEW, ACCEPT)), IsRenewAck=True, **NO_RECORDS)
     session.acknowledge("renewal of an accepted record", ranges((1, 1, RENEW)), IsRenewAck=True)
@@ -154,5 +180,7 @@ def ask_life(probe: Probe) -> None:
     ask_wrong_partitions(probe)
     ask_acknowledgements(probe)
     ask_limits(probe)
+    ask_batch_sizes(probe)
+    ask_empty_partitions(probe)
     if probe.age == "newest":
         ask_version_2(probe)

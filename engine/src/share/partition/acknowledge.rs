@@ -98,13 +98,14 @@ impl SharePartition {
         all: &[Acknowledgement],
     ) -> Result<Option<Revision>, AcknowledgeError> {
         Acknowledgement::check_all(all)?;
+        self.overdue.retain(|run| !run.is_held_by(holder));
         let (mut changes, mut counters) = (Vec::new(), self.counters);
         for (first, last, verdict) in all.iter().flat_map(Acknowledgement::parts) {
             if last >= self.runs.end() {
                 // Kafka makes the same distinction.
-                return Err(match self.runs.all() {
-                    [] => AcknowledgeError::NotHeld(last),
-                    _ => AcknowledgeError::NotDelivered(last),
+                return Err(match self.runs.all().is_empty() || last < self.sent_end {
+                    true => AcknowledgeError::NotHeld(last),
+                    false => AcknowledgeError::NotDelivered(last),
                 });
             }
             for run in self.runs.within(first, last) {
@@ -123,7 +124,11 @@ impl SharePartition {
                         self.given_up(run, true)
                     }
                     Verdict::Renew if self.rules.allows_renewal => Run {
-                        state: RunState::Held { holder, until: now.plus_ms(self.rules.lock_ms) },
+                        state: RunState::Held {
+                            holder,
+                            until: now.plus_ms(self.rules.lock_ms),
+                            is_alone: run.is_alone(),
+                        },
                         ..run
                     },
                     Verdict::Renew => return Err(AcknowledgeError::RenewalDisabled),

@@ -21,6 +21,8 @@ pub struct Demand {
     pub records: i64,
     /// Whether that is a strict limit (KIP-1206). Otherwise it is rounded up to the end of a batch.
     pub is_strict: bool,
+    /// From this number of offsets on, an acquired range ends with its batch.
+    pub range_offsets: i64,
 }
 
 /// Consecutive offsets that a member has acquired.
@@ -45,14 +47,18 @@ pub struct Acquired {
     pub records: Vec<Bytes>,
     /// Whether they have failed so often that the fetch should take no others.
     pub is_suspect: bool,
+    /// The record that it has found instead, which has one delivery left. See [`SharePartition::acquire_alone`].
+    pub offered: Option<Offset>,
 }
 
 impl Acquired {
-    fn add(&mut self, run: Run) {
+    /// Extends the last range if that has fewer than `range_offsets`.
+    pub(super) fn add(&mut self, run: Run, range_offsets: i64) {
         self.count += run.offsets();
         match self.ranges.last_mut() {
             Some(range)
-                if (range.last + 1, range.delivery_count) == (run.first, run.deliveries) =>
+                if (range.last + 1, range.delivery_count) == (run.first, run.deliveries)
+                    && run.first - range.first < range_offsets =>
             {
                 range.last = run.last
             }
@@ -85,8 +91,8 @@ impl SharePartition {
         let window_end = self.runs.end().saturating_add(self.room().max(0));
         let first_size = demand.records.min(self.runs.end() - self.runs.start());
         let excess = if demand.is_strict { 0 } else { EXCESS_RECORDS_MAX };
-        let state =
-            RunState::Held { holder: demand.holder, until: now.plus_ms(self.rules.lock_ms) };
+        let until = now.plus_ms(self.rules.lock_ms);
+        let state = RunState::Held { holder: demand.holder, until, is_alone: false };
         let (mut acquired, mut changes) = (Acquired::default(), Vec::new());
         let mut positions: Vec<Range<usize>> = Vec::new();
         self.runs.extend_to(read.spans.last().map_or(0, |span| span.last + 1));
@@ -105,6 +111,12 @@ impl SharePartition {
             }
             let earlier = acquired.count;
             for run in available.take_while(|run| run.first < window_end) {
+                if run.deliveries >= self.rules.delivery_limit - 1 {
+                    acquired.offered = (acquired.count == 0).then_some(run.first);
+                    changes.extend(acquired.offered.map(|_| Self::offered(now, run)));
+                    is_cut = true;
+                    break;
+                }
                 if let Some(limit) =
                     self.suspect_limit(first_size.max(span.whole_offsets), run.deliveries)
                 {
@@ -120,7 +132,11 @@ impl SharePartition {
                 }
                 let deliveries = run.deliveries.saturating_add(1);
                 let held = Run { last: run.first + count - 1, state, deliveries, ..run };
-                acquired.add(held);
+                acquired.add(
+                    held,
+                    if run.first == span.first { demand.range_offsets } else { i64::MAX },
+                );
+                self.sent_end = self.sent_end.max(span.last + 1);
                 changes.push(held);
             }
             match positions.last_mut() {
@@ -129,7 +145,19 @@ impl SharePartition {
                 _ => positions.push(bytes),
             }
         }
+        // A member that hangs on nothing but this record is no reason to wait.
+        self.overdue.retain(|run| run.offsets() > 1 || Some(run.first) != acquired.offered);
         self.apply(now, &changes);
+        self.send(acquired, read, positions)
+    }
+
+    /// Counts the deliveries, and adds the batches at these positions of the read.
+    pub(super) fn send(
+        &mut self,
+        acquired: Acquired,
+        read: &Spans<'_>,
+        positions: impl IntoIterator<Item = Range<usize>>,
+    ) -> Acquired {
         let repeated = acquired.ranges.iter().filter(|range| range.delivery_count > 1);
         self.counters.redelivered +=
             repeated.map(|range| range.last.abs_diff(range.first) + 1).sum::<u64>();
@@ -138,12 +166,10 @@ impl SharePartition {
         Acquired { records: parts.map(|(slice, range)| slice.slice(range)).collect(), ..acquired }
     }
 
-    /// From half of the delivery limit on, each delivery has half as many records, and the last one has a single record.
-    /// One that crashes its consumer then does not take its neighbours with it.
+    /// From half of the delivery limit on, each delivery has half as many records, so that few of them need a last delivery.
     fn suspect_limit(&self, offsets: i64, deliveries: i16) -> Option<i64> {
         let limit = self.rules.delivery_limit;
         let halvings = u32::try_from(deliveries - ((limit + 1) / 2).max(2)).ok()? + 1;
-        let offsets = if deliveries >= limit - 1 { 1 } else { offsets };
         Some(offsets.checked_shr(halvings).unwrap_or(0).max(1))
     }
 }

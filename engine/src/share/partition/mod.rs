@@ -5,6 +5,7 @@
 
 mod acknowledge;
 mod acquire;
+mod last_delivery;
 mod runs;
 mod spans;
 #[cfg(test)]
@@ -65,6 +66,10 @@ pub struct SharePartition {
     pub rules: DeliveryRules,
     state_epoch: i32,
     runs: Runs,
+    /// Expired locks whose members have not acknowledged anything since.
+    overdue: Vec<Run>,
+    /// The end of the last batch that was sent, of which a member may have acquired only a part.
+    sent_end: Offset,
     /// The revision of the next update.
     open: Revision,
     /// The revision that has the last change.
@@ -105,6 +110,8 @@ impl SharePartition {
             rules,
             state_epoch: state.state_epoch,
             runs,
+            overdue: Vec::new(),
+            sent_end: 0,
             open: Revision(1),
             changed: revision,
             stored: revision,
@@ -136,6 +143,12 @@ impl SharePartition {
                 && self.runs.within(run.first, run.last).all(|own| is_over(&own)))
     }
 
+    /// The offset from which on no record has been delivered or finished.
+    #[must_use]
+    pub fn end_offset(&self) -> Offset {
+        self.runs.end()
+    }
+
     /// When [`Self::tick`] has something to do.
     #[must_use]
     pub fn next_deadline(&self) -> Nanos {
@@ -147,8 +160,10 @@ impl SharePartition {
         let is_expired =
             |run: &Run| matches!(run.state, RunState::Held { until, .. } if until <= now);
         self.counters.expired += self.runs.count(is_expired).cast_unsigned();
+        self.overdue.retain(|run| run.is_overdue(now, self.rules.lock_ms));
+        self.overdue.extend(self.runs.all().iter().copied().filter(is_expired));
         self.change_before(now, Offset::MAX, |own, run| match run.state {
-            RunState::Delayed { until } if until <= now => {
+            RunState::Delayed { until } | RunState::Offered { until } if until <= now => {
                 Some(Run { state: RunState::Available, ..run })
             }
             _ => is_expired(&run).then(|| own.released(run, Some(now))),
@@ -166,8 +181,11 @@ impl SharePartition {
     pub fn skip_deleted(&mut self, now: Nanos, log_start: Offset) {
         self.runs.extend_to(log_start);
         self.change_before(now, log_start, |own, run| {
-            matches!(run.state, RunState::Available | RunState::Delayed { .. })
-                .then(|| own.changed_to(run, RunState::Archived))
+            matches!(
+                run.state,
+                RunState::Available | RunState::Delayed { .. } | RunState::Offered { .. }
+            )
+            .then(|| own.changed_to(run, RunState::Archived))
         });
     }
 
@@ -257,6 +275,9 @@ impl SharePartition {
     }
 
     fn changed_to(&self, run: Run, state: RunState) -> Run {
+        // Behind a delayed record, accepted records must merge with markers and rejected ones, here and in the coordinator.
+        let must_merge = state == RunState::Acknowledged && self.rules.retry_backoff_ms > 0;
+        let state = if must_merge { RunState::Archived } else { state };
         let run = Run { state, revision: self.open, ..run };
         // The higher count wins in the coordinator, so no late update can undo this one. Finished runs also merge that way.
         let deliveries_min = if run.is_finished() { self.rules.delivery_limit } else { 0 };
@@ -271,7 +292,8 @@ impl SharePartition {
     }
 
     fn released(&self, run: Run, delay_start: Option<Nanos>) -> Run {
-        if run.deliveries >= self.rules.delivery_limit {
+        // The limit may have been lowered while the member held other records too.
+        if run.is_alone() && run.deliveries >= self.rules.delivery_limit {
             return self.given_up(run, false);
         }
         let factor = 2_u64.saturating_pow(u32::try_from(run.deliveries - 1).unwrap_or(0));

@@ -17,7 +17,8 @@ pub struct Revision(pub(super) u64);
 pub(super) enum RunState {
     Available,
     Delayed { until: Nanos },
-    Held { holder: Holder, until: Nanos },
+    Offered { until: Nanos },
+    Held { holder: Holder, until: Nanos, is_alone: bool },
     Acknowledged,
     Archiving { is_rejected: bool },
     Archived,
@@ -46,16 +47,28 @@ impl Run {
         matches!(self.state, RunState::Held { holder, .. } if holder == member)
     }
 
+    /// Whether it is the only record that its member holds.
+    pub fn is_alone(&self) -> bool {
+        matches!(self.state, RunState::Held { is_alone: true, .. })
+    }
+
     pub fn deadline(&self) -> Nanos {
         match self.state {
-            RunState::Delayed { until } | RunState::Held { until, .. } => until,
+            RunState::Delayed { until }
+            | RunState::Offered { until }
+            | RunState::Held { until, .. } => until,
             _ => Nanos::NEVER,
         }
     }
 
+    /// Whether its expired lock has ended less than `lock_ms` ago.
+    pub fn is_overdue(&self, now: Nanos, lock_ms: u64) -> bool {
+        now < self.deadline().plus_ms(lock_ms)
+    }
+
     pub fn to_stored(self) -> StateBatch {
         let (state, delivery_count) = match self.state {
-            RunState::Available | RunState::Delayed { .. } => {
+            RunState::Available | RunState::Delayed { .. } | RunState::Offered { .. } => {
                 (DeliveryState::Available, self.deliveries)
             }
             RunState::Held { .. } => (DeliveryState::Available, self.deliveries - 1),

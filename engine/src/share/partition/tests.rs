@@ -34,6 +34,7 @@ struct Queue {
     log: Vec<Vec<u8>>,
     aborted: Vec<(i64, Offset)>,
     is_strict: bool,
+    range_offsets: i64,
 }
 
 impl Queue {
@@ -48,6 +49,7 @@ impl Queue {
             log,
             aborted: Vec::new(),
             is_strict: false,
+            range_offsets: i64::MAX,
         }
     }
 
@@ -57,9 +59,16 @@ impl Queue {
         let read = Spans::new(&slices, from..from, self.aborted.clone());
         let got = self.partition.acquire(
             self.now,
-            Demand { holder, records, is_strict: self.is_strict },
+            Demand {
+                holder,
+                records,
+                is_strict: self.is_strict,
+                range_offsets: self.range_offsets,
+            },
             &read,
         );
+        let alone = got.offered.and_then(|_| self.partition.acquire_alone(self.now, holder, &read));
+        let got = alone.unwrap_or(got);
         let sent = got.records.concat();
         let counts: Vec<i64> = RecordBatches::new(&sent)
             .map(|batch| batch.unwrap().header)
@@ -256,4 +265,63 @@ fn rejected_record_is_unfinished_until_its_own_dead_letter_is_written() {
     assert_eq!(queue.store().start_offset, 0);
     let left: Vec<_> = queue.partition.failed().map(|it| (it.first, it.last)).collect();
     assert_eq!(left, [(0, 0), (4, 5)]);
+}
+
+#[test]
+fn markers_and_rejections_behind_a_delayed_record_take_no_room() {
+    let mut queue = Queue::new(DeliveryRules {
+        locks_max: 10,
+        retry_backoff_ms: 1_000,
+        ..DeliveryRules::default()
+    });
+    queue.log = (0..100).map(|at| batch(at, 1, [TRANSACTIONAL, MARKER][at as usize % 2])).collect();
+    queue.fetch(A, 1);
+    queue.say(A, &[(0, 0, Release)]).unwrap();
+    for at in (2..100).step_by(2) {
+        assert_eq!(queue.fetch(A, 1), [(at, at, 1)]);
+        queue.say(A, &[(at, at, if at % 4 == 0 { Accept } else { Reject })]).unwrap();
+        let stored = queue.store().batches;
+        assert!(stored.iter().all(|it| it.first == 0 || it.state == DeliveryState::Archived));
+    }
+}
+
+#[test]
+fn ranges_are_divided_at_the_ends_of_batches() {
+    let mut queue = Queue { range_offsets: 15, ..Queue::new(DeliveryRules::default()) };
+    assert_eq!(queue.fetch(A, 50), [(0, 19, 1), (20, 39, 1), (40, 49, 1)]);
+}
+
+#[test]
+fn record_that_was_sent_but_not_acquired_is_not_held() {
+    let mut queue = Queue { is_strict: true, ..Queue::new(DeliveryRules::default()) };
+    queue.fetch(A, 5);
+    assert_eq!(queue.say(A, &[(0, 9, Accept)]), Err(AcknowledgeError::NotHeld(9)));
+    assert_eq!(queue.say(A, &[(0, 10, Accept)]), Err(AcknowledgeError::NotDelivered(10)));
+}
+
+#[test]
+fn lowered_limit_leaves_each_record_a_delivery_of_its_own() {
+    let mut queue = Queue::new(DeliveryRules::default());
+    queue.fetch(A, 10);
+    queue.partition.release(queue.now, A);
+    queue.fetch(A, 10);
+    queue.partition.rules.delivery_limit = 2;
+    for at in 0..10 {
+        queue.partition.release(queue.now, A);
+        assert_eq!(queue.fetch(A, 10), [(at, at, 3)]);
+    }
+}
+
+#[test]
+fn member_whose_locks_have_expired_is_occupied_until_it_answers_or_for_another_lock() {
+    let mut queue = Queue::new(DeliveryRules::default());
+    let occupied = |it: &Queue| [A, B].map(|holder| it.partition.occupies(it.now, holder));
+    queue.fetch(A, 10);
+    queue.fetch(B, 10);
+    queue.wait(30_000);
+    assert_eq!(occupied(&queue), [true, true]);
+    queue.say(A, &[(0, 9, Accept)]).unwrap_err();
+    assert_eq!(occupied(&queue), [false, true]);
+    queue.wait(30_000);
+    assert_eq!(occupied(&queue), [false, false]);
 }

@@ -23,6 +23,12 @@ message! {
     pub struct ReadShareGroupStateSummaryRequestPartition {
         partition: i32,
         leader_epoch: i32,
+        /// An addition to Kafka's protocol, which replaces the read. 1: the state has changed, 2: pause a member, 3: resume it.
+        notice: i8 [0.., tag 10000],
+        /// The member of a pause.
+        member_id: Str [0.., tag 10001],
+        /// Identifies the pause.
+        ticket: i64 [0.., tag 10002],
     }
 
     /// The epochs and the start offset of each partition.
@@ -46,5 +52,7 @@ message! {
         start_offset: i64,
         /// The number of finished records from the start offset on; -1 if unknown.
         delivery_complete_count: i32 [1..] = -1,
+        /// An addition to Kafka's protocol: whether the member of a pause is not ready for a last delivery.
+        is_busy: bool [0.., tag 10000],
     }
 }

@@ -9,12 +9,12 @@ use millrace_engine::share::partition::{Acquired, Demand, Spans};
 use millrace_engine::types::{Offset, TopicPartition};
 use millrace_tiering::read::RemoteFetch;
 
-use super::downloads;
 use super::hosted::{self, Hosted, RETRY_MS, rules_of, settle};
 use super::minimum::Minimum;
 use super::route::Partitions;
 use super::sessions::Member;
 use super::waiting::{self, Place, Visit};
+use super::{downloads, last_delivery};
 use crate::api::Broker;
 use crate::error_mapping::ToErrorCode;
 use crate::fetch_reader::stalled_disks::is_stalled;
@@ -168,7 +168,7 @@ pub(super) async fn acquire<E: Env>(
         partitions.split_at(partitions.partition_point(|id| Some(*id) < result.first));
     let turns = result.takes_turns.then_some(&member.downloads);
     for &id in first.iter().chain(last) {
-        if result.is_complete() {
+        if result.is_complete() || member.gate.is_closed(started) {
             break;
         }
         let hosted = match hosted::host(&broker, member.group(), id, started) {
@@ -180,14 +180,18 @@ pub(super) async fn acquire<E: Env>(
         };
         hosted.with(|records| records.rules.clone_from(&rules));
         if let Some(offset) = broker.share.waits.readable_offset(&hosted) {
+            let epoch = hosted.leader_epoch.get();
             let read = read(&broker, &hosted, (offset, isolation), &result).await;
             let failure = match read {
-                _ if member.is_gone() || !hosted.persistence.allows_delivery() => None,
+                _ if member.is_gone() || member.gate.is_closed(started) => None,
+                _ if !hosted.may_deliver(&broker, epoch) => None,
                 Ok(part) => {
                     match RemoteFetch::new(&hosted.read_item(offset, 0), &part, isolation) {
                         Some(remote) => (!downloads::start(&broker, &hosted, turns, remote))
                             .then_some(ErrorCode::None),
-                        None => take(&broker, &hosted, (offset, isolation), part, &mut result),
+                        None => {
+                            take(&broker, &hosted, &member, (offset, isolation), part, &mut result)
+                        }
                     }
                 }
                 Err(ReadError::OutOfRange { log_start_offset, .. })
@@ -245,6 +249,7 @@ async fn read<E: Env>(
 fn take<E: Env>(
     broker: &Rc<Broker<E>>,
     hosted: &Rc<Hosted>,
+    member: &Arc<Member>,
     (offset, isolation): (Offset, Isolation),
     mut part: ReadPart,
     result: &mut Acquisition,
@@ -268,7 +273,10 @@ fn take<E: Env>(
     hosted.record_bytes.set(spans.bytes_per_offset());
     let now = broker.client.env().now();
     let acquired = hosted.with(|records| records.acquire(now, result.demand, &spans))?;
-    if acquired.count > 0 {
+    if let Some(offered) = acquired.offered {
+        last_delivery::start(broker, hosted, member, offered);
+        result.demand.records = 0;
+    } else if acquired.count > 0 {
         result.add(hosted.key.partition, acquired, &part, part.next_offset < end);
     }
     None

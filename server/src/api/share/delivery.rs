@@ -11,6 +11,7 @@ use millrace_engine::types::{Nanos, ShardId, TopicId, TopicPartition};
 use super::acquisition::{self, Acquisition};
 use super::downloads::takes_turns;
 use super::hosted::{RETRY_MS, rules_of};
+use super::last_delivery;
 use super::route::{Partitions, check_readable};
 use super::sessions::{Member, SessionView};
 use super::waiting::Places;
@@ -31,6 +32,8 @@ pub(in crate::api) struct Limits {
     pub records: i64,
     /// Whether `records` is not rounded up to the end of a batch.
     pub is_strict: bool,
+    /// As in [`Demand`].
+    pub range_offsets: i64,
     pub bytes_min: usize,
     pub bytes_max: usize,
     pub deadline: Nanos,
@@ -129,15 +132,15 @@ impl<'a, E: Env> Delivery<'a, E> {
     async fn acquire_or_wait(&mut self, limits: Limits, memory: &mut Reservation) -> Delivered {
         let (env, fetch) = (self.broker.client.env(), self.member.begin_fetch());
         loop {
+            if let Some(records) = self.pass_gate(fetch, limits, memory).await {
+                return records;
+            }
             self.places.refresh(self.broker, (self.member, limits.bytes_min), &self.shards);
             let is_due = env.now() >= limits.deadline || self.has_minimum().await;
             let records =
                 if is_due { self.acquire(limits, memory).await } else { Delivered::new() };
-            let has_moved =
-                self.errors.values().any(|error| *error == ErrorCode::NotLeaderOrFollower);
-            let is_over = !self.member.may_wait(fetch)
-                || self.broker.client.is_stopping()
-                || self.shards.is_empty();
+            let has_moved = self.has_moved();
+            let is_over = self.must_end(fetch) || self.shards.is_empty();
             if self.shards.is_empty() && !self.errors.is_empty() && !has_moved {
                 // Clients try again at once.
                 env.sleep_until(limits.deadline.min(env.now().plus_ms(RETRY_MS))).await;
@@ -149,7 +152,9 @@ impl<'a, E: Env> Delivery<'a, E> {
             {
                 return records;
             }
-            if self.shards.iter().any(|(shard, _)| !self.places.by_shard.contains_key(shard)) {
+            if self.member.gate.is_closed(env.now())
+                || self.shards.iter().any(|(shard, _)| !self.places.by_shard.contains_key(shard))
+            {
                 yield_now().await;
                 continue;
             }
@@ -163,6 +168,48 @@ impl<'a, E: Env> Delivery<'a, E> {
         }
     }
 
+    /// Waits while the member is paused. Returns the result of the fetch if it ends meanwhile, which may be a last delivery.
+    async fn pass_gate(
+        &self,
+        fetch: u64,
+        limits: Limits,
+        memory: &mut Reservation,
+    ) -> Option<Delivered> {
+        let (client, gate) = (&self.broker.client, &self.member.gate);
+        while gate.is_closed(client.env().now()) {
+            memory.clear();
+            if let Some(id) = gate.due.pop() {
+                reserve(limits, memory).await;
+                let is_wanted = self.shards.iter().any(|(_, ids)| ids.binary_search(&id).is_ok());
+                let member = Arc::clone(self.member);
+                let collected = on_shard(self.broker, client.owner(id), move |broker| {
+                    last_delivery::collect(broker, member, id, is_wanted)
+                });
+                if let Some((acquired, pinned_bytes)) = collected.await {
+                    resize(memory, pinned_bytes).await;
+                    return Some(vec![(id, acquired)]);
+                }
+                memory.clear();
+            }
+            let now = client.env().now();
+            if now >= limits.deadline || self.has_moved() || self.must_end(fetch) {
+                return Some(Delivered::new());
+            }
+            let until = limits.deadline.min(now.plus_ms(WAIT_MS_MAX));
+            let end = || gate.due.is_empty().then(|| until.min(gate.opens_at()));
+            self.member.wait(self.broker, fetch, end).await;
+        }
+        None
+    }
+
+    fn has_moved(&self) -> bool {
+        self.errors.values().any(|error| *error == ErrorCode::NotLeaderOrFollower)
+    }
+
+    fn must_end(&self, fetch: u64) -> bool {
+        !self.member.may_wait(fetch) || self.broker.client.is_stopping()
+    }
+
     fn is_empty(&self) -> bool {
         self.shards.iter().all(|(shard, _)| self.places.is_empty_on(*shard))
     }
@@ -172,13 +219,12 @@ impl<'a, E: Env> Delivery<'a, E> {
         if self.is_empty() {
             return Delivered::new();
         }
-        memory.clear();
-        let bytes_left = limits.bytes_max.min(affordable_bytes(memory)).max(1);
-        memory.renew(bytes_left).await;
+        let bytes_left = reserve(limits, memory).await;
         let demand = Demand {
             holder: self.member.holder,
             records: limits.records,
             is_strict: limits.is_strict,
+            range_offsets: limits.range_offsets,
         };
         let mut result = Acquisition {
             demand,
@@ -212,9 +258,7 @@ impl<'a, E: Env> Delivery<'a, E> {
             };
             self.places.by_shard.extend(place.map(|place| (*shard, place)));
         }
-        if !memory.try_resize(result.pinned_bytes) {
-            memory.renew(result.pinned_bytes).await;
-        }
+        resize(memory, result.pinned_bytes).await;
         if !result.errors.is_empty() {
             self.exclude(result.errors);
         }
@@ -237,5 +281,19 @@ impl<'a, E: Env> Delivery<'a, E> {
             self.places.by_shard.insert(*shard, place);
         }
         minimum.is_reached()
+    }
+}
+
+/// Reserves the memory for a read, and returns its size.
+async fn reserve(limits: Limits, memory: &mut Reservation) -> usize {
+    memory.clear();
+    let bytes = limits.bytes_max.min(affordable_bytes(memory)).max(1);
+    memory.renew(bytes).await;
+    bytes
+}
+
+async fn resize(memory: &mut Reservation, bytes: usize) {
+    if !memory.try_resize(bytes) {
+        memory.renew(bytes).await;
     }
 }

@@ -13,6 +13,7 @@ use millrace_engine::share::state::ShareKey;
 use millrace_engine::types::{LeaderEpoch, Nanos, Offset, TopicPartition};
 
 use super::downloads::DownloadTurn;
+use super::last_delivery::{Offers, end_offers};
 use super::persistence::{self, Persistence};
 use super::route::locate;
 use super::waiting::{self, WaitingFetches};
@@ -22,18 +23,21 @@ use crate::protocol::ErrorCode;
 
 /// A share partition that has nothing left to do is unloaded after this time without a fetch.
 pub(super) const IDLE_MS: u64 = 300_000;
+/// How often an unused share partition checks whether its work is done.
+const IDLE_CHECK_MS: u64 = 2_000;
 /// The pause after a failure.
 pub(super) const RETRY_MS: u64 = 200;
 
-/// A share partition during one leader epoch.
+/// A share partition while this shard leads its log.
 pub(super) struct Hosted {
     pub key: ShareKey,
-    pub leader_epoch: LeaderEpoch,
+    pub leader_epoch: Cell<LeaderEpoch>,
     partition_epoch: Cell<i32>,
     /// `None` until it is loaded, and after it is unloaded.
     pub records: RefCell<Option<SharePartition>>,
     pub persistence: Persistence,
     pub waiting: WaitingFetches,
+    pub offers: Offers,
     /// Fetches read one at a time, because they would all read the same records.
     pub is_reading: Cell<bool>,
     /// The turn of its last download from remote storage, until the records are collected.
@@ -55,7 +59,7 @@ impl Hosted {
     }
 
     pub fn read_item(&self, offset: Offset, bytes_max: usize) -> ReadItem {
-        let (partition, leader_epoch) = (self.key.partition, self.leader_epoch);
+        let (partition, leader_epoch) = (self.key.partition, self.leader_epoch.get());
         ReadItem {
             partition,
             offset,
@@ -64,6 +68,23 @@ impl Hosted {
             last_fetched_epoch: -1,
             log_start_offset: -1,
         }
+    }
+
+    /// Whether the records of a read that began in `epoch` can be delivered.
+    pub fn may_deliver<E: Env>(
+        self: &Rc<Self>,
+        broker: &Rc<Broker<E>>,
+        epoch: LeaderEpoch,
+    ) -> bool {
+        check_current(broker, self)
+            && self.leader_epoch.get() == epoch
+            && self.persistence.allows_delivery()
+    }
+
+    /// Lets it be unloaded from `idle_at` on, unless a fetch comes first.
+    pub fn retire(&self, idle_at: Nanos) {
+        self.idle_at.set(idle_at);
+        self.wake_by(idle_at);
     }
 
     /// Makes the timer run at `deadline` or earlier.
@@ -87,6 +108,14 @@ impl HostedPartitions {
 
     pub fn of_log(&self, id: TopicPartition) -> Vec<Rc<Hosted>> {
         self.0.borrow().get(&id).into_iter().flat_map(ByGroup::values).cloned().collect()
+    }
+
+    pub fn of_group(&self, group: &str) -> Vec<Rc<Hosted>> {
+        self.0.borrow().values().filter_map(|groups| groups.get(group).cloned()).collect()
+    }
+
+    pub fn count(&self) -> usize {
+        self.0.borrow().values().map(ByGroup::len).sum()
     }
 
     pub fn stats(&self, now: Nanos) -> Vec<(ShareKey, DeliveryStats)> {
@@ -114,19 +143,21 @@ fn own_epochs<E: Env>(
     })
 }
 
-/// Unloads a share partition whose log has another leader, epoch or shard. Returns whether it is still hosted.
+/// Unloads a share partition whose log has another leader or shard. Returns whether it is still hosted.
 pub(super) fn check_current<E: Env>(broker: &Rc<Broker<E>>, hosted: &Rc<Hosted>) -> bool {
     match own_epochs(broker, hosted.key.partition) {
-        Ok((leader_epoch, epoch)) if leader_epoch == hosted.leader_epoch => {
+        Ok((leader_epoch, epoch)) => {
             // The log may have been in another directory meanwhile, and so on another shard.
-            if hosted.partition_epoch.replace(epoch) != epoch
-                && broker.client.log_dirs().count() > 1
-            {
+            let may_have_moved = hosted.partition_epoch.replace(epoch) != epoch
+                && broker.client.log_dirs().count() > 1;
+            // The epoch also rises when a replica is removed. The next read of the state shows whether the locks still hold.
+            if hosted.leader_epoch.replace(leader_epoch) != leader_epoch || may_have_moved {
+                hosted.waiting.forget_position();
                 hosted.persistence.confirm();
                 settle(broker, hosted);
             }
         }
-        _ => unload(broker, hosted),
+        Err(_) => unload(broker, hosted),
     }
     !hosted.is_unloaded.get()
 }
@@ -148,11 +179,12 @@ pub(super) fn host<E: Env>(
     let (leader_epoch, partition_epoch) = own_epochs(broker, id)?;
     let hosted = Rc::new(Hosted {
         key: ShareKey { group: Arc::clone(group), partition: id },
-        leader_epoch,
+        leader_epoch: Cell::new(leader_epoch),
         partition_epoch: Cell::new(partition_epoch),
         records: RefCell::default(),
         persistence: Persistence::default(),
         waiting: WaitingFetches::default(),
+        offers: Offers::default(),
         is_reading: Cell::new(false),
         download_turn: Cell::default(),
         record_bytes: Cell::new(0),
@@ -188,6 +220,7 @@ pub(super) fn unload<E: Env>(broker: &Broker<E>, hosted: &Hosted) {
         }
     }
     hosted.records.take();
+    end_offers(broker, hosted);
     hosted.persistence.fail_waiters(ErrorCode::NotLeaderOrFollower);
     waiting::wake_all(broker, hosted);
     hosted.timer_changed.raise();
@@ -199,6 +232,7 @@ pub(super) fn settle<E: Env>(broker: &Rc<Broker<E>>, hosted: &Rc<Hosted>) {
         return;
     }
     persistence::start_work(broker, hosted);
+    end_offers(broker, hosted);
     waiting::wake_next(broker, hosted);
     hosted.wake_by(hosted.with(|records| records.next_deadline()).unwrap_or(Nanos::NEVER));
     hosted.wake_by(hosted.pause.get().map_or(Nanos::NEVER, |(until, _)| until));
@@ -208,15 +242,7 @@ pub(super) fn settle<E: Env>(broker: &Rc<Broker<E>>, hosted: &Rc<Hosted>) {
 pub(super) fn release<E: Env>(broker: &Rc<Broker<E>>, group: &str, holder: Holder) {
     waiting::forget(broker, holder);
     let (now, rules) = (broker.client.env().now(), rules_of(broker, group));
-    let own: Vec<_> = broker
-        .share
-        .partitions
-        .0
-        .borrow()
-        .values()
-        .filter_map(|groups| groups.get(group).cloned())
-        .collect();
-    for hosted in own {
+    for hosted in broker.share.partitions.of_group(group) {
         hosted.with(|records| {
             records.rules.clone_from(&rules);
             records.release(now, holder);
@@ -254,9 +280,13 @@ fn on_deadline<E: Env>(broker: &Rc<Broker<E>>, hosted: &Rc<Hosted>, now: Nanos) 
     }
     let is_idle = now >= hosted.idle_at.get();
     // A load that has failed is repeated only if a fetch asks again.
-    if has_work.map_or(is_pause_over, |has_work| is_idle && !has_work) {
+    if has_work.map_or(is_pause_over || is_idle, |has_work| is_idle && !has_work) {
         return unload(broker, hosted);
     }
-    hosted.timer_deadline.set(if is_idle { now.plus_ms(IDLE_MS) } else { hosted.idle_at.get() });
+    hosted.timer_deadline.set(if is_idle {
+        now.plus_ms(IDLE_CHECK_MS)
+    } else {
+        hosted.idle_at.get()
+    });
     settle(broker, hosted);
 }

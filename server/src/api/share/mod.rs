@@ -4,15 +4,20 @@
 
 pub(super) mod acknowledgements;
 mod acquisition;
+mod capacity;
 pub(super) mod concurrent;
 mod dead_letters;
 pub(super) mod delivery;
 mod downloads;
+mod gate;
 #[cfg(test)]
 mod group_tests;
 mod hosted;
+mod last_delivery;
 pub(super) mod log_ends;
 mod minimum;
+pub(super) mod notices;
+mod pauses;
 mod persistence;
 pub(super) mod responses;
 mod route;
@@ -32,6 +37,9 @@ use millrace_engine::types::Nanos;
 #[derive(Default)]
 pub(crate) struct ShareGroups {
     sessions: sessions::Sessions,
+    pauses: pauses::Pauses,
+    refusals: capacity::Refusals,
+    notices: notices::NoticeQueues,
     partitions: hosted::HostedPartitions,
     waits: waiting::Waits,
     state_reads: persistence::StateReads,

@@ -8,8 +8,8 @@ use millrace_engine::io::Env;
 use millrace_engine::shard::call::{EpochQuery, FindEpochEnds, OffsetQuery, OffsetSpec, ReadError};
 use millrace_engine::share::config::{DeliveryRules, OffsetReset};
 use millrace_engine::share::partition::{Revision, SharePartition};
-use millrace_engine::share::state::{StateUpdate, StoredState};
-use millrace_engine::types::{Nanos, Offset};
+use millrace_engine::share::state::{ShareKey, StateUpdate, StoredState};
+use millrace_engine::types::{LeaderEpoch, Nanos, Offset};
 
 use super::hosted::{Hosted, RETRY_MS, check_current, rules_of, settle, unload};
 use super::waiting::{self, isolation};
@@ -24,6 +24,9 @@ const DEAD_LETTER_RETRY_MS_MAX: u64 = 5_000;
 /// How many share partitions of a shard read their state at a time. That bounds the memory when many groups start together.
 const READS_MAX: usize = 1_000;
 const WARNING_INTERVAL_MS: u64 = 10_000;
+/// For how long after its last request to the coordinator a leader assumes that it has missed no notice of a deletion.
+pub(super) const TRUST_MS: u64 = 3_000;
+const DISCARD_POLL_MS: u64 = 5;
 
 /// Gets the result of the write that an acknowledgement waits for.
 pub(super) type Stored = Rc<Slot<Result<(), ErrorCode>>>;
@@ -37,6 +40,9 @@ pub(super) struct Persistence {
     /// Whether the state may have changed since the last read began.
     is_doubted: Cell<bool>,
     has_failed: Cell<bool>,
+    /// The leader epoch in which the state was last compared with the log.
+    epoch: Cell<LeaderEpoch>,
+    trusted_until: Cell<Nanos>,
     /// The end of the log, if the state describes later offsets.
     lost_from: Cell<Option<Offset>>,
     waiters: RefCell<Vec<(Revision, Stored)>>,
@@ -56,8 +62,7 @@ impl Persistence {
         self.is_confirmed.get()
     }
 
-    /// Reads the state again before the next delivery or write. Leaders get no notice when the offsets of a group are altered, and no
-    /// epoch fences them after it was deleted and created again.
+    /// Reads the state again before the next delivery or write.
     pub fn confirm(&self) {
         self.is_confirmed.set(false);
         self.is_doubted.set(true);
@@ -77,6 +82,18 @@ impl Persistence {
 
     pub fn fail_waiters(&self, error: ErrorCode) {
         self.waiters.take().into_iter().for_each(|(_, stored)| stored.put(Err(error)));
+    }
+}
+
+/// Unloads a share partition whose state was deleted or replaced. It waits for the request in flight, because no epoch would fence that
+/// in a new group of the same name.
+pub(super) async fn discard<E: Env>(broker: Rc<Broker<E>>, key: ShareKey) {
+    let Some(hosted) = broker.share.partitions.get(&key.group, key.partition) else { return };
+    unload(&broker, &hosted);
+    let env = broker.client.env();
+    let deadline = env.now().plus_ms(TRUST_MS);
+    while hosted.persistence.is_running.get() && env.now() < deadline {
+        env.sleep_until(env.now().plus_ms(DISCARD_POLL_MS)).await;
     }
 }
 
@@ -111,6 +128,8 @@ async fn read_queued<E: Env>(broker: Rc<Broker<E>>) {
     while let Some(hosted) = next() {
         if check_current(&broker, &hosted) {
             finish(&broker, &hosted, read(&broker, &hosted).await);
+        } else {
+            hosted.persistence.is_running.set(false);
         }
     }
     reads.running.update(|count| count - 1);
@@ -120,6 +139,7 @@ fn finish<E: Env>(broker: &Rc<Broker<E>>, hosted: &Rc<Hosted>, result: Result<()
     let own = &hosted.persistence;
     own.is_running.set(false);
     own.has_failed.set(result.is_err());
+    own.trusted_until.set(broker.client.env().now().plus_ms(TRUST_MS));
     if let Err(error) = result {
         own.confirm();
         let reported = match error {
@@ -151,7 +171,14 @@ fn finish<E: Env>(broker: &Rc<Broker<E>>, hosted: &Rc<Hosted>, result: Result<()
 }
 
 async fn write<E: Env>(broker: &Rc<Broker<E>>, hosted: &Rc<Hosted>) -> Result<(), ErrorCode> {
-    let Some((revision, update)) = hosted.with(|it| it.next_update(hosted.leader_epoch)).flatten()
+    let (own, now) = (&hosted.persistence, broker.client.env().now());
+    if broker.config.cluster.is_some() && now >= own.trusted_until.get() {
+        let state = state_store::read(broker, &hosted.key, own.epoch.get()).await?;
+        if hosted.with(|records| records.continues(&state)) != Some(true) {
+            return Err(ErrorCode::FencedStateEpoch);
+        }
+    }
+    let Some((revision, update)) = hosted.with(|it| it.next_update(own.epoch.get())).flatten()
     else {
         return Ok(());
     };
@@ -168,58 +195,82 @@ async fn write<E: Env>(broker: &Rc<Broker<E>>, hosted: &Rc<Hosted>) -> Result<()
 }
 
 async fn read<E: Env>(broker: &Broker<E>, hosted: &Hosted) -> Result<(), ErrorCode> {
-    let own = &hosted.persistence;
+    let (own, epoch) = (&hosted.persistence, hosted.leader_epoch.get());
     own.is_doubted.set(false);
-    let mut state = state_store::read(broker, &hosted.key, hosted.leader_epoch).await?;
+    let mut state = state_store::read(broker, &hosted.key, epoch).await?;
     // Only once, so that a stream of new sessions cannot hold up deliveries.
     if own.is_doubted.get() {
-        state = state_store::read(broker, &hosted.key, hosted.leader_epoch).await?;
+        state = state_store::read(broker, &hosted.key, epoch).await?;
     }
-    let continues = hosted.with(|records| records.continues(&state)) == Some(true);
-    let log_end = match own.lost_from.get() {
-        _ if !continues => common_end(broker, hosted, &state).await?,
-        Some(log_end) => log_end,
-        None => {
-            own.is_confirmed.set(true);
-            return Ok(());
-        }
+    let log_end = match continues(broker, hosted, epoch, &state).await? {
+        true => own.lost_from.get(),
+        false => Some(common_end(broker, hosted, epoch, state.log_epoch).await?),
     };
+    if let Some(log_end) = log_end.filter(|_| !hosted.is_unloaded.get()) {
+        load(broker, hosted, epoch, state, log_end).await?;
+    }
+    own.epoch.set(epoch);
+    own.is_confirmed.set(hosted.leader_epoch.get() == epoch);
+    Ok(())
+}
+
+/// Whether the state in memory, with its locks, is still valid in `epoch`.
+async fn continues<E: Env>(
+    broker: &Broker<E>,
+    hosted: &Hosted,
+    epoch: LeaderEpoch,
+    state: &StoredState,
+) -> Result<bool, ErrorCode> {
+    let end = hosted.with(|records| records.continues(state).then(|| records.end_offset()));
+    let (Some(end), earlier) = (end.flatten(), hosted.persistence.epoch.get()) else {
+        return Ok(false);
+    };
+    // Another broker may have led in the epochs between. That is harmless if it has changed neither the state nor these records.
+    let is_own = epoch - earlier <= 1 || (0..=earlier).contains(&state.log_epoch);
+    Ok(is_own && end <= common_end(broker, hosted, epoch, earlier).await?)
+}
+
+/// Replaces the state in memory with the part of the stored one before `log_end`.
+async fn load<E: Env>(
+    broker: &Broker<E>,
+    hosted: &Hosted,
+    epoch: LeaderEpoch,
+    mut state: StoredState,
+    log_end: Offset,
+) -> Result<(), ErrorCode> {
+    let own = &hosted.persistence;
     if state.truncate(log_end) {
         tracing::warn!(key = ?hosted.key, offset = log_end, "a share group was ahead of its partition, and moves back");
         state_store::initialize(broker, &hosted.key, state.state_epoch, state.start_offset).await?;
         // That has removed the leader epoch, which only a read stores.
-        state_store::read(broker, &hosted.key, hosted.leader_epoch).await?;
-        write_whole(broker, hosted, &state).await?;
+        state_store::read(broker, &hosted.key, epoch).await?;
+        write_whole(broker, hosted, epoch, &state).await?;
     }
     let rules = rules_of(broker, &hosted.key.group);
     if state.start_offset < 0 {
         state.start_offset =
             reset_offset(broker, hosted, &rules).await.ok_or(ErrorCode::OffsetNotAvailable)?;
-        write_whole(broker, hosted, &state).await?;
+        write_whole(broker, hosted, epoch, &state).await?;
     }
     own.fail_waiters(ErrorCode::NotLeaderOrFollower);
     own.lost_from.set(None);
-    own.is_confirmed.set(true);
     hosted
         .records
         .replace((!hosted.is_unloaded.get()).then(|| SharePartition::load(&state, rules)));
     Ok(())
 }
 
-/// Up to where the log is the one that a state describes. After a loss of records, later offsets have been given to new ones.
+/// Up to where the log is the same as in an earlier `epoch`. After a loss of records, later offsets have been given to new ones.
 async fn common_end<E: Env>(
     broker: &Broker<E>,
     hosted: &Hosted,
-    state: &StoredState,
+    current_epoch: LeaderEpoch,
+    epoch: LeaderEpoch,
 ) -> Result<Offset, ErrorCode> {
-    if !(0..hosted.leader_epoch).contains(&state.log_epoch) {
+    if !(0..current_epoch).contains(&epoch) {
         return Ok(Offset::MAX);
     }
-    let query = EpochQuery {
-        partition: hosted.key.partition,
-        current_epoch: hosted.leader_epoch,
-        epoch: state.log_epoch,
-    };
+    let query = EpochQuery { partition: hosted.key.partition, current_epoch, epoch };
     match broker.client.call(broker.client.shard(), FindEpochEnds(vec![query])).await.pop() {
         Some(Ok(end)) => Ok(if end.end_offset < 0 { Offset::MAX } else { end.end_offset }),
         Some(Err(ReadError::Storage)) => Err(ErrorCode::KafkaStorageError),
@@ -230,12 +281,13 @@ async fn common_end<E: Env>(
 async fn write_whole<E: Env>(
     broker: &Broker<E>,
     hosted: &Hosted,
+    leader_epoch: LeaderEpoch,
     state: &StoredState,
 ) -> Result<(), ErrorCode> {
     let StoredState { state_epoch, start_offset, batches, .. } = state.clone();
     let update = StateUpdate {
         state_epoch,
-        leader_epoch: hosted.leader_epoch,
+        leader_epoch,
         start_offset,
         delivery_complete_count: 0,
         batches,
@@ -259,7 +311,7 @@ async fn reset_offset<E: Env>(
     let query = |spec| OffsetQuery {
         partition: hosted.key.partition,
         spec,
-        leader_epoch: hosted.leader_epoch,
+        leader_epoch: hosted.leader_epoch.get(),
         isolation: isolation(rules),
     };
     let queries = [query(spec), query(OffsetSpec::Latest)];

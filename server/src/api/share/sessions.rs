@@ -1,6 +1,6 @@
 //! Share sessions. A member may use several connections, so the shard of its session follows from its id.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
 use std::rc::Rc;
@@ -10,18 +10,21 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use millrace_engine::codec::Str;
 use millrace_engine::group::partition_for;
 use millrace_engine::io::Env;
+use millrace_engine::shard::log_state::Audience;
 use millrace_engine::share::partition::Holder;
 use millrace_engine::subscriptions::SubscriberId;
-use millrace_engine::types::{ShardId, TopicId, TopicPartition};
+use millrace_engine::types::{Nanos, ShardId, TopicId, TopicPartition};
 
 use super::downloads::DownloadTurns;
-use super::hosted;
+use super::gate::Gate;
 use super::route::Route;
+use super::{capacity, hosted};
 use crate::api::api_error::ApiError;
 use crate::api::authorization::{Operation, Resource};
 use crate::api::epoch_groups::{SHARE, check_rules, is_share_member_id};
 use crate::api::other_shards::{on_shard, tell_shard};
 use crate::api::{Broker, Peer, RequestContext};
+use crate::event::race;
 use crate::protocol::ErrorCode;
 
 pub(in crate::api) const OPENING_EPOCH: i32 = 0;
@@ -31,14 +34,15 @@ const UNKNOWN_PARTITIONS_MAX: usize = 1_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::api) struct SessionKey {
-    member_id: Arc<str>,
-    group: Arc<str>,
+    pub(super) member_id: Arc<str>,
+    pub(super) group: Arc<str>,
 }
 
 /// The member of a session.
 #[derive(Debug)]
 pub(in crate::api) struct Member {
-    key: SessionKey,
+    pub(super) key: SessionKey,
+    pub(super) gate: Gate,
     pub(super) holder: Holder,
     pub(super) downloads: Arc<DownloadTurns>,
     /// Set before its records are released, so that a fetch which is still running acquires no more.
@@ -71,7 +75,20 @@ impl Member {
         waiting != 0
     }
 
-    pub(super) fn end_wait(&self, id: SubscriberId) {
+    /// Waits until the member is woken, or until the time that `end` returns, if any.
+    pub(super) async fn wait<E: Env>(
+        &self,
+        broker: &Broker<E>,
+        fetch: u64,
+        end: impl FnOnce() -> Option<Nanos>,
+    ) {
+        let subscriber = broker.client.subscriptions().subscriber(Audience::Consumers);
+        let id = subscriber.id();
+        // In this order, because other shards make their change before they look for a fetch.
+        self.wake(broker, Some(id));
+        if let Some(end) = end().filter(|_| self.may_wait(fetch)) {
+            race(subscriber.changed(false), broker.client.env().sleep_until(end)).await;
+        }
         let _other = self.waiting.compare_exchange(id.0, 0, Ordering::SeqCst, Ordering::SeqCst);
     }
 
@@ -85,6 +102,8 @@ struct Session {
     /// The connection that has opened it.
     connection: u64,
     next_epoch: i32,
+    /// Whether it has had a request since the last search for idle sessions.
+    is_used: bool,
     partitions: BTreeSet<TopicPartition>,
     route: Arc<Route>,
     /// Where the member may hold records or wait, also of partitions that it has forgotten or that have moved.
@@ -100,7 +119,17 @@ impl Session {
 
 /// The sessions of one shard.
 #[derive(Default)]
-pub(super) struct Sessions(RefCell<BTreeMap<SessionKey, Session>>);
+pub(super) struct Sessions {
+    all: RefCell<BTreeMap<SessionKey, Session>>,
+    has_timer: Cell<bool>,
+}
+
+impl Sessions {
+    /// The member of a session, and the shards on which it may hold records.
+    pub fn find(&self, key: &SessionKey) -> Option<(Arc<Member>, BTreeSet<ShardId>)> {
+        self.all.borrow().get(key).map(|it| (Arc::clone(&it.member), it.shards.clone()))
+    }
+}
 
 /// What a request changes in its session.
 #[derive(Debug, Default)]
@@ -147,7 +176,7 @@ impl SessionKey {
         Ok(Self { member_id: member_id.into(), group: group.into() })
     }
 
-    fn shard<E: Env>(&self, broker: &Broker<E>) -> ShardId {
+    pub(super) fn shard<E: Env>(&self, broker: &Broker<E>) -> ShardId {
         ShardId::try_from(partition_for(&self.member_id, broker.client.shards().into()))
             .unwrap_or(0)
     }
@@ -175,12 +204,13 @@ pub(in crate::api) async fn advance<E: Env>(
 }
 
 /// As in Kafka, a member that replaces its session keeps its records.
-fn open<E: Env>(broker: &Broker<E>, key: &SessionKey, connection: u64) -> Result<(), ApiError> {
-    let mut sessions = broker.share.sessions.0.borrow_mut();
+fn open<E: Env>(broker: &Rc<Broker<E>>, key: &SessionKey, connection: u64) -> Result<(), ApiError> {
+    let mut sessions = broker.share.sessions.all.borrow_mut();
     let (holder, shards) = if let Some(mut replaced) = sessions.remove(key) {
         replaced.member.is_gone.store(true, Ordering::SeqCst);
         replaced.member.wake(broker, None);
         replaced.note_shards(broker);
+        capacity::leave(broker, &replaced.member, &replaced.partitions);
         (replaced.member.holder, replaced.shards)
     } else {
         let one_more =
@@ -196,6 +226,7 @@ fn open<E: Env>(broker: &Broker<E>, key: &SessionKey, connection: u64) -> Result
     let member = Arc::new(Member {
         key: key.clone(),
         holder,
+        gate: Gate::new(broker.share.pauses.end_of(key)),
         downloads: Arc::default(),
         is_gone: AtomicBool::new(false),
         fetches: AtomicU64::new(0),
@@ -207,20 +238,39 @@ fn open<E: Env>(broker: &Broker<E>, key: &SessionKey, connection: u64) -> Result
             member,
             connection,
             next_epoch: OPENING_EPOCH,
+            is_used: true,
             partitions: BTreeSet::new(),
             route: Arc::default(),
             shards,
         },
     );
+    if !broker.share.sessions.has_timer.replace(true) {
+        broker.client.env().spawn(end_idle(Rc::clone(broker)));
+    }
     Ok(())
 }
 
+/// Ends the sessions that were abandoned on a connection that stays open. Their locks have expired by then.
+async fn end_idle<E: Env>(broker: Rc<Broker<E>>) {
+    let (env, sessions) = (broker.client.env(), &broker.share.sessions);
+    let interval_ms = hosted::IDLE_MS + broker.config.share.delivery.lock_ms.max;
+    loop {
+        env.sleep_until(env.now().plus_ms(interval_ms)).await;
+        let is_waiting = |it: &Session| it.member.waiting.load(Ordering::SeqCst) != 0;
+        remove_where(&broker, &|it| !it.is_used && !is_waiting(it));
+        sessions.all.borrow_mut().values_mut().for_each(|it| it.is_used = is_waiting(it));
+        if sessions.all.borrow().is_empty() {
+            return sessions.has_timer.set(false);
+        }
+    }
+}
+
 fn apply<E: Env>(
-    broker: &Broker<E>,
+    broker: &Rc<Broker<E>>,
     key: &SessionKey,
     change: SessionChange,
 ) -> Result<SessionView, ApiError> {
-    let mut sessions = broker.share.sessions.0.borrow_mut();
+    let mut sessions = broker.share.sessions.all.borrow_mut();
     let session = sessions.get_mut(key).ok_or(ErrorCode::ShareSessionNotFound)?;
     let member = Arc::clone(&session.member);
     if change.epoch == CLOSING_EPOCH {
@@ -229,12 +279,14 @@ fn apply<E: Env>(
     if change.epoch != session.next_epoch {
         return Err(ErrorCode::InvalidShareSessionEpoch.into());
     }
-    let added: BTreeSet<_> =
+    session.is_used = true;
+    let mut added: BTreeSet<_> =
         change.named.into_iter().filter(|id| !session.partitions.contains(id)).collect();
     if !added.is_empty() || !change.forgotten.is_empty() {
         let mut partitions = &session.partitions | &added;
         for id in &change.forgotten {
             partitions.remove(id);
+            added.remove(id);
         }
         let image = broker.image();
         let is_unknown = |id: &&TopicPartition| {
@@ -247,6 +299,8 @@ fn apply<E: Env>(
         let is_excessive = added.iter().any(|id| is_unknown(&id))
             && partitions.iter().filter(is_unknown).count() > UNKNOWN_PARTITIONS_MAX;
         check_rules([(is_excessive, "The session names too many partitions that do not exist.")])?;
+        capacity::admit(broker, &key.group, added.len())?;
+        capacity::leave(broker, &member, session.partitions.difference(&partitions));
         session.note_shards(broker);
         (session.partitions, session.route) = (partitions, Arc::default());
     }
@@ -281,13 +335,13 @@ fn remove_where<E: Env>(broker: &Rc<Broker<E>>, is_ended: &dyn Fn(&Session) -> b
     let ended: Vec<_> = broker
         .share
         .sessions
-        .0
+        .all
         .borrow_mut()
         .extract_if(.., |_, session| is_ended(session))
         .collect();
     for (SessionKey { group, .. }, mut session) in ended {
         session.note_shards(broker);
-        let Session { member, shards, .. } = session;
+        let Session { member, shards, partitions, .. } = session;
         broker.client.signals().share_sessions.fetch_sub(1, Ordering::Relaxed);
         member.is_gone.store(true, Ordering::SeqCst);
         member.wake(broker, None);
@@ -295,5 +349,6 @@ fn remove_where<E: Env>(broker: &Rc<Broker<E>>, is_ended: &dyn Fn(&Session) -> b
             let (group, holder) = (Arc::clone(&group), member.holder);
             tell_shard(broker, shard, move |broker| hosted::release(broker, &group, holder));
         }
+        capacity::leave(broker, &member, &partitions);
     }
 }

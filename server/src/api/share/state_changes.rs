@@ -13,7 +13,7 @@ use millrace_engine::typed_call::TypedCall;
 use millrace_engine::types::{Offset, TopicId, TopicPartition};
 
 use super::concurrent::{Results, detached, for_each};
-use super::{log_ends, state_store};
+use super::{log_ends, notices, state_store};
 use crate::api::api_error::ApiError;
 use crate::api::{Broker, epoch_groups};
 use crate::error_mapping::ToErrorCode;
@@ -54,7 +54,7 @@ where
 
 /// Fails if the group coordinator has not stored the results. It hands out the unfinished parts again.
 pub(in crate::api) async fn execute<E: Env>(
-    broker: &Broker<E>,
+    broker: &Rc<Broker<E>>,
     group: &Arc<str>,
     change: StateChange,
 ) -> Result<ChangeResults, ApiError> {
@@ -67,10 +67,11 @@ pub(in crate::api) async fn execute<E: Env>(
         state_store::delete(broker, &key(id)).await
     };
     let mut deleted = Results::<TopicId, ()>::new();
-    for (id, result) in for_each(env, lease.deadline, change.delete, delete).await {
+    for (id, result) in for_each(env, lease.deadline, change.delete.iter().copied(), delete).await {
         let of_topic = deleted.entry(id.topic_id).or_insert(Ok(()));
         *of_topic = of_topic.and(result);
     }
+    notices::announce_change(broker, group, change.delete).await;
     let store = async |id: &TopicPartition| match deleted.get(&id.topic_id) {
         Some(Err(error)) => Err(*error),
         _ if lease.is_reset => reset(broker, &key(id), lease, starts[id]).await,
@@ -83,6 +84,9 @@ pub(in crate::api) async fn execute<E: Env>(
         }
     };
     let initialized = for_each(env, lease.deadline, starts.keys().copied(), store).await;
+    if lease.is_reset {
+        notices::announce_change(broker, group, starts.keys().copied().collect()).await;
+    }
     if let Some(error) = deleted.values().chain(initialized.values()).find_map(|it| it.err()) {
         tracing::warn!(
             group = &**group,

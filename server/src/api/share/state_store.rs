@@ -114,7 +114,7 @@ pub(in crate::api) async fn summary<E: Env>(
     key: &ShareKey,
 ) -> Result<StateSummary, ErrorCode> {
     let partition = key.partition.partition;
-    let asked = ReadShareGroupStateSummaryRequestPartition { partition, leader_epoch: 0 };
+    let asked = ReadShareGroupStateSummaryRequestPartition { partition, ..Default::default() };
     let found = call(broker, &broker.share.state.summaries, key, &asked).await?;
     Ok(StateSummary {
         state_epoch: found.state_epoch,

@@ -1,5 +1,9 @@
 //! Tests of ShareFetch and ShareAcknowledge on a simulated broker.
 
+mod administration;
+mod capacity;
+mod last_delivery;
+
 use std::cell::Cell;
 use std::rc::Rc;
 
@@ -15,6 +19,7 @@ use super::state_store;
 use crate::api::simulated_broker::{Client, run_with_defaults};
 use crate::api::{Peer, Principal};
 use crate::protocol::ErrorCode;
+use crate::protocol::messages::incremental_alter_configs::*;
 use crate::protocol::messages::produce::{ProduceRequestPartition, ProduceRequestTopic};
 use crate::protocol::messages::share_fetch::{
     ShareFetchRequestAcknowledgementBatch, ShareFetchRequestPartition, ShareFetchRequestTopic,
@@ -55,6 +60,26 @@ impl Worker {
             id: id.to_string(),
             epoch: Cell::new(0),
         }
+    }
+
+    async fn configure(&self, name: &str, value: &str) {
+        let (name, value) = (name.into(), Some(value.into()));
+        let configs =
+            vec![IncrementalAlterConfigsRequestConfig { name, value, ..Default::default() }];
+        let resource_name = (*self.key.group).into();
+        let resources = vec![IncrementalAlterConfigsRequestResource {
+            resource_type: 32,
+            resource_name,
+            configs,
+        }];
+        let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
+        assert_eq!(self.client.send(&request).await.responses[0].error_code, 0);
+    }
+
+    /// Creates a topic, which its next requests name.
+    async fn add_topic(&mut self, name: &str) {
+        self.key.partition.topic_id = self.client.create_topic(name).await.topics[0].topic_id;
+        state_store::initialize(&self.client.broker, &self.key, 1, 0).await.unwrap();
     }
 
     async fn produce(&self, count: usize) {
@@ -384,5 +409,14 @@ fn later_fetch_of_a_session_ends_the_earlier_one() {
             (first.now_ms() - start) / 1_000
         };
         assert_eq!(zip(fetch_after(0), fetch_after(1_000)).await, (1, 61));
+    });
+}
+
+#[test]
+fn empty_partition_is_listed_only_when_it_is_new_in_the_session() {
+    run(0, async |first| {
+        for topics in [1, 0] {
+            assert_eq!(first.client.send(&first.request(None)).await.responses.len(), topics);
+        }
     });
 }

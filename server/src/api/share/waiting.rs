@@ -9,7 +9,6 @@ use std::sync::{Arc, Weak};
 use millrace_engine::inject_fault;
 use millrace_engine::io::Env;
 use millrace_engine::shard::call::{Isolation, ReadItem, ReadPart};
-use millrace_engine::shard::log_state::Audience;
 use millrace_engine::share::config::DeliveryRules;
 use millrace_engine::share::partition::Holder;
 use millrace_engine::subscriptions::{AwaitedLog, DelayedFetch};
@@ -20,7 +19,6 @@ use super::minimum::Minimum;
 use super::route::{Partitions, TopicsVersion};
 use super::sessions::Member;
 use crate::api::Broker;
-use crate::event::race;
 use crate::protocol::ErrorCode;
 
 /// If a fetch that was woken has not come for its records by then, the next one is woken.
@@ -153,14 +151,10 @@ impl Places {
         deadline: Nanos,
     ) -> Option<TopicPartition> {
         let cause = || self.by_shard.values().find_map(|place| place.cause());
-        let subscriber = broker.client.subscriptions().subscriber(Audience::Consumers);
-        // In this order, because the other shards set their cause before they look for a fetch.
-        member.wake(broker, Some(subscriber.id()));
-        let has_enough = self.minimum.as_ref().is_some_and(|it| it.is_reached());
-        if cause().is_none() && !has_enough && member.may_wait(fetch) {
-            race(subscriber.changed(false), broker.client.env().sleep_until(deadline)).await;
-        }
-        member.end_wait(subscriber.id());
+        let has_enough = || self.minimum.as_ref().is_some_and(|it| it.is_reached());
+        member
+            .wait(broker, fetch, || (cause().is_none() && !has_enough()).then_some(deadline))
+            .await;
         cause()
     }
 }
@@ -187,6 +181,14 @@ impl WaitingFetches {
         self.position.set(
             read.end_position.map(|end| (offset, end.wrapping_sub(bytes as u64).cast_signed())),
         );
+    }
+
+    pub fn forget_position(&self) {
+        self.position.take();
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.queue.borrow().iter().filter_map(Weak::upgrade).all(|place| place.cause().is_some())
     }
 
     fn add(&self, place: &Arc<Place>) {

@@ -24,8 +24,9 @@ const IDLE_MS: u64 = 50;
 const WAIT_MS: i32 = 150;
 /// How often a member stalls, disconnects or closes its session instead of continuing.
 const DISTURBED_PERCENT: u64 = 2;
-/// Members release one in this many records whenever they get it.
-const POISON_INTERVAL: Offset = 41;
+/// Members release one in this many records whenever they get it. Its last delivery pauses a member on all brokers, so more of them
+/// would keep the group from working at full speed.
+const POISON_INTERVAL: Offset = 211;
 /// The session epoch that closes a session.
 const CLOSING: i32 = -1;
 const SESSION_ERRORS: &[ErrorCode] =

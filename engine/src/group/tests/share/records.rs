@@ -42,8 +42,9 @@ fn records_equal_those_of_kafka() {
 fn start_offsets_are_a_tagged_field() {
     let mut host = Host::new();
     host.ask(altering(starts(ORDERS, 0..1, 7))).unwrap();
-    let expected = ("000f000167", "000002TN020000000001904e09020000000000000007010100");
-    assert_eq!(host.log[0], record(expected));
+    // The other five partitions have no start yet.
+    let value = format!("000002TNP01904e31070000000000000007{}010100", "ff".repeat(5 * 8));
+    assert_eq!(host.log[0], record(("000f000167", &value)));
 }
 
 #[test]

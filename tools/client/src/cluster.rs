@@ -187,7 +187,8 @@ impl Cluster {
                 ErrorCode::LeaderNotAvailable,
             ));
         }
-        self.metadata = metadata;
+        let is_stale = self.metadata.update(metadata);
+        self.rotation += usize::from(is_stale);
         Ok(())
     }
 

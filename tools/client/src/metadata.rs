@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use millrace_formats::types::Uuid;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
@@ -84,6 +85,29 @@ impl From<MetadataResponse> for ClusterMetadata {
 }
 
 impl ClusterMetadata {
+    /// Takes over a response, except for partitions whose leader epoch it would lower. Returns whether there were any.
+    ///
+    /// An isolated broker still names deposed leaders, and these reject the next sequence number of a producer as out of order.
+    pub(crate) fn update(&mut self, mut response: Self) -> bool {
+        let mut is_stale = false;
+        for (name, topic) in &mut response.topics {
+            // Without an id, the topic may have been created again.
+            let is_same = |id: Uuid| id == topic.topic_id && id != Uuid::ZERO;
+            let Some(known) = self.topics.remove(name).filter(|it| is_same(it.topic_id)) else {
+                continue;
+            };
+            for (partition, known) in topic.partitions.iter_mut().zip(known.partitions) {
+                if partition.partition_index == known.partition_index
+                    && (0..known.leader_epoch).contains(&partition.leader_epoch)
+                {
+                    (*partition, is_stale) = (known, true);
+                }
+            }
+        }
+        *self = response;
+        is_stale
+    }
+
     /// The broker with this id.
     pub fn node(&self, id: i32) -> Option<&Node> {
         self.nodes.iter().find(|node| node.id == id)
@@ -173,5 +197,33 @@ impl BlockingClient {
             }
         }
         Ok(metadata)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_protocol::messages::metadata::MetadataResponsePartition;
+
+    use super::*;
+
+    fn response(id: u128, leader_id: i32, leader_epoch: i32) -> ClusterMetadata {
+        let partition = MetadataResponsePartition { leader_id, leader_epoch, ..Default::default() };
+        let topic = MetadataResponseTopic {
+            topic_id: Uuid(id),
+            partitions: vec![partition],
+            ..Default::default()
+        };
+        ClusterMetadata { topics: [("t".to_owned(), topic)].into(), ..Default::default() }
+    }
+
+    #[test]
+    fn a_deposed_leader_does_not_replace_its_successor() {
+        for (ids, epoch, leader) in
+            [((1, 1), 4, 1), ((1, 1), 6, 2), ((1, 1), -1, 2), ((1, 2), 0, 2), ((0, 0), 0, 2)]
+        {
+            let mut known = response(ids.0, 1, 5);
+            assert_eq!(known.update(response(ids.1, 2, epoch)), leader == 1);
+            assert_eq!(known.topics["t"].partitions[0].leader_id, leader, "{ids:?} {epoch}");
+        }
     }
 }

@@ -33,6 +33,8 @@ pub struct Router<T> {
     /// How long a request is repeated.
     pub(crate) retry_timeout: Duration,
     addresses: BTreeMap<Destination, String>,
+    /// By topic. It outlasts the addresses, because it has the highest leader epochs.
+    metadata: BTreeMap<String, ClusterMetadata>,
     /// Counts the attempts that have failed, but may have had an effect or may still have one.
     pub(crate) uncertain_attempts: u64,
 }
@@ -40,7 +42,13 @@ pub struct Router<T> {
 impl<T: Transport> Router<T> {
     /// Does not connect yet.
     pub fn new(transport: T, retry_timeout: Duration) -> Self {
-        Self { transport, retry_timeout, addresses: BTreeMap::new(), uncertain_attempts: 0 }
+        Self {
+            transport,
+            retry_timeout,
+            addresses: BTreeMap::new(),
+            metadata: BTreeMap::new(),
+            uncertain_attempts: 0,
+        }
     }
 
     /// Sends a request until `error_code` finds no error in the response, or one that is final.
@@ -103,7 +111,9 @@ impl<T: Transport> Router<T> {
             Destination::Leader(partition) => {
                 let request =
                     TopicSelection::Named(std::slice::from_ref(&partition.topic)).request();
-                let metadata = ClusterMetadata::from(self.ask_any(&request).await?);
+                let response = self.ask_any(&request).await?;
+                let metadata = self.metadata.entry(partition.topic.clone()).or_default();
+                metadata.update(response.into());
                 metadata.leader(partition)?.0.address.clone()
             }
             Destination::Group(group) => self.find_coordinator(group, 0).await?,

@@ -49,13 +49,21 @@ pub struct AdminConfig {
     pub remote_access: RemoteAccess,
 }
 
+/// The names and passwords in a value of `millrace.admin.users`. An invalid entry is `None`.
+pub(super) fn user_entries(text: &str) -> impl Iterator<Item = Option<(&str, &str)>> {
+    text.split(',').map(|entry| {
+        entry
+            .trim_ascii()
+            .split_once(':')
+            .filter(|(name, password)| !name.is_empty() && !password.is_empty())
+    })
+}
+
 /// An empty value is invalid too, so that a variable without a value does not open the port.
 pub(super) fn users(settings: &Settings, problems: &mut Vec<Problem>) -> Option<PlainUsers> {
-    let user = |entry: &str| {
-        let (name, password) = entry.trim_ascii().split_once(':')?;
-        (!name.is_empty() && !password.is_empty()).then(|| (name.to_owned(), password.into()))
-    };
-    let users: Option<PlainUsers> = settings.explicit(ADMIN_USERS)?.split(',').map(user).collect();
+    let users: Option<PlainUsers> = user_entries(settings.explicit(ADMIN_USERS)?)
+        .map(|entry| entry.map(|(name, password)| (name.to_owned(), password.into())))
+        .collect();
     if users.is_none() {
         let message = "it must have the form name:password, with commas between several users";
         problems.push(Problem::new(ADMIN_USERS, "", message));

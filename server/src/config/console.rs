@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::http::Uri;
 use millrace_console::settings::RegistrySettings;
 
-use super::admin::{ADMIN_TLS, ADMIN_USERS, TLS_NAME};
+use super::admin::{ADMIN_TLS, ADMIN_USERS, TLS_NAME, user_entries};
 use super::cluster::ClusterConfig;
 use super::listeners::{ALLOW_PLAINTEXT, Listener, SecurityProtocol};
 use super::settings::Settings;
@@ -19,6 +19,8 @@ pub(crate) const HIDE_CONTENTS: &str = "millrace.console.hide.record.contents";
 pub(crate) const REMOTE_ACCESS: &str = "millrace.console.remote.access";
 pub(crate) const ALLOWED_HOSTS: &str = "millrace.console.allowed.hosts";
 pub(crate) const LISTENER: &str = "millrace.console.listener.name";
+const USERS: &str = "millrace.console.admin.users";
+const EVERYBODY: &str = "*";
 const REGISTRY_URL: &str = "millrace.console.schema.registry.url";
 const REGISTRY_CREDENTIALS: &str = "millrace.console.schema.registry.credentials";
 const REGISTRY_CA: &str = "millrace.console.schema.registry.ca.location";
@@ -33,6 +35,8 @@ pub(crate) struct ConsoleConfig {
     /// Whether passwords, or data that the listener encrypts, would cross the network without TLS.
     pub(crate) lacks_tls: bool,
     pub(crate) allowed_hosts: Vec<String>,
+    /// The users of the admin port who may use a console without a login. `None` admits every client of the port.
+    users: Option<Vec<String>>,
     pub(crate) is_read_only: bool,
     pub(crate) hides_contents: bool,
     pub(crate) sample_interval: Duration,
@@ -40,6 +44,11 @@ pub(crate) struct ConsoleConfig {
 }
 
 impl ConsoleConfig {
+    /// Whether a console without a login is open to a client that the admin port has accepted, possibly without a name.
+    pub(crate) fn admits(&self, user: Option<&str>) -> bool {
+        self.users.as_ref().is_none_or(|users| users.iter().any(|it| Some(it.as_str()) == user))
+    }
+
     /// Fails if the listener would turn away a client at `address` under the dynamic settings in `current`.
     pub(crate) fn check_client(
         &self,
@@ -87,6 +96,7 @@ pub(super) fn read(
         has_remote_access: settings.boolean(REMOTE_ACCESS),
         lacks_tls: needs_tls && !settings.boolean(ADMIN_TLS),
         allowed_hosts: allowed_hosts(settings, problems),
+        users: users(settings, problems),
         is_read_only: settings.boolean(READ_ONLY),
         hides_contents: settings.boolean(HIDE_CONTENTS),
         sample_interval: Duration::from_millis(
@@ -109,6 +119,28 @@ fn needs_certificate(settings: &Settings, listener: &Listener) -> bool {
     requires_certificate(settings, &listener.name, listener.protocol)
 }
 
+fn port_needs_certificate(settings: &Settings) -> bool {
+    settings.boolean(ADMIN_TLS)
+        && requires_certificate(settings, TLS_NAME, SecurityProtocol::SaslSsl)
+}
+
+/// Credentials for the admin port were issued for its metrics, so they open the console only if the operator says so.
+fn users(settings: &Settings, problems: &mut Vec<Problem>) -> Option<Vec<String>> {
+    let (names, known) = (settings.list(USERS), settings.explicit(ADMIN_USERS));
+    let is_known = |name: &str| {
+        known.is_some_and(|text| user_entries(text).flatten().any(|(user, _)| user == name))
+    };
+    if !names.iter().all(|name| name == EVERYBODY || is_known(name)) {
+        // The value is not repeated, because a likely mistake is to add the password.
+        let message =
+            format!("it must have only names from {ADMIN_USERS}, without their passwords");
+        problems.push(Problem::new(USERS, "", message));
+    }
+    let is_guarded =
+        known.is_some() || (port_needs_certificate(settings) && !settings.boolean(REMOTE_ACCESS));
+    (is_guarded && !names.iter().any(|name| name == EVERYBODY)).then(|| names.to_vec())
+}
+
 fn named<'a>(
     settings: &Settings,
     listeners: &'a [Listener],
@@ -116,13 +148,11 @@ fn named<'a>(
 ) -> Result<&'a Listener, &'static str> {
     let listener = listeners.iter().find(|it| it.name.eq_ignore_ascii_case(name));
     let listener = listener.ok_or("it must be one of the broker's listeners")?;
-    let port_needs_certificate = settings.boolean(ADMIN_TLS)
-        && requires_certificate(settings, TLS_NAME, SecurityProtocol::SaslSsl);
     match (needs_certificate(settings, listener), listener.protocol.has_sasl()) {
         (true, false) => {
             Err("the console cannot identify users by certificates: name a listener with SASL")
         }
-        (true, true) if !port_needs_certificate => Err(
+        (true, true) if !port_needs_certificate(settings) => Err(
             "this listener requires client certificates, so the admin port must too: set millrace.admin.tls=true and \
              listener.name.millrace_admin.ssl.client.auth=required",
         ),
@@ -237,6 +267,8 @@ pub(crate) mod tests {
             ("listener.name=other", "one of the broker's listeners"),
             ("listener.name=ssl listeners=SSL://:1 ssl.client.auth=required", "with SASL"),
             ("allowed.hosts=*", "wildcard"),
+            ("admin.users=ops", "names from millrace.admin.users"),
+            ("admin.users=ops:hunter2 millrace.admin.users=ops:hunter2", "without their passwords"),
             ("readonly=true", "correct it to millrace.console.read.only"),
             ("enabled=false", "correct it to millrace.console.enable"),
             ("schema.registry.url=registry:8081", "such as"),
@@ -244,6 +276,26 @@ pub(crate) mod tests {
         ] {
             let error = config(&format!("millrace.console.{setting}")).unwrap_err();
             assert!(error.contains(expected) && !error.contains("hunter2"), "{error}");
+        }
+    }
+
+    #[test]
+    fn credentials_of_the_admin_port_open_the_console_only_by_consent() {
+        let passwords = "millrace.admin.users=prometheus:a,ops:b";
+        let certificates =
+            "millrace.admin.tls=true listener.name.millrace_admin.ssl.client.auth=required";
+        for (port, console, user, is_admitted) in [
+            ("", "enable=true", None, true),
+            (passwords, "remote.access=true", Some("ops"), false),
+            (passwords, "admin.users=ops", Some("ops"), true),
+            (passwords, "admin.users=ops", Some("prometheus"), false),
+            (passwords, "admin.users=*", Some("prometheus"), true),
+            (certificates, "enable=true", None, false),
+            (certificates, "admin.users=*", None, true),
+            (certificates, "remote.access=true", None, true),
+        ] {
+            let config = config(&format!("{port} millrace.console.{console}")).unwrap();
+            assert_eq!(config.console.admits(user), is_admitted, "{port} {console} {user:?}");
         }
     }
 

@@ -89,9 +89,13 @@ def guards(context: Context) -> None:
 
 @check("console: can be read-only, behind the admin port's login, or off", **OPTIONS)
 def modes(context: Context) -> None:
-    with context.fresh({**SETTINGS, "millrace.console.read.only": "true", "millrace.admin.users": "a:b"}) as broker:
+    users = {"millrace.admin.users": "a:b,p:q", "millrace.console.admin.users": "a"}
+    with context.fresh({**SETTINGS, **users, "millrace.console.read.only": "true"}) as broker:
         console = console_of(broker)
         expect_equal([console.request(path).status for path in ("/console/", f"{PREFIX}topics")], [401, 401])
+        console.headers["Authorization"] = "Basic cDpx"
+        expect_equal([console.request(path).status for path in ("/metrics", "/console/")], [200, 403])
+        expect_equal(refused(console.post, "records", topic="any").code, "metrics_only")
         console.headers["Authorization"] = "Basic YTpi"
         expect_equal(refused(console.post, "access/quotas/set", **QUOTA).code, "read_only")
         expect_equal(console.get("access/quotas")["total"], 0)

@@ -38,6 +38,12 @@ const PROXY_HEADERS: &[&str] =
 type Failure = (u16, &'static str, &'static str, &'static str);
 
 const BUSY: Failure = (429, "busy", "The console is busy.", "Try again in a moment.");
+const METRICS_ONLY: Failure = (
+    403,
+    "metrics_only",
+    "These credentials give access to the metrics, but not to the console.",
+    "Add the name of the user to millrace.console.admin.users, or set it to * for all clients that the admin port accepts.",
+);
 const TOO_LARGE: Failure =
     (413, "too_large", "The request is too large.", "Use millrace-tools for it.");
 const INCOMPLETE: Failure =
@@ -126,10 +132,13 @@ impl Gateway {
             Ok(console) => console,
             Err(Refusal { code, message, remedy }) => return refuse((403, code, message, &remedy)),
         };
-        if !mount.has_login
-            && let Some(challenge) = login::refusal(&self.broker, ends.peer, &head.headers).await
-        {
-            return closing(challenge);
+        if !mount.has_login {
+            if let Some(challenge) = login::refusal(&self.broker, ends.peer, &head.headers).await {
+                return closing(challenge);
+            }
+            if !config.console.admits(login::user(&head.headers).as_deref()) {
+                return refuse(METRICS_ONLY);
+            }
         }
         let Some(open) = self.adopt(connection, ends.peer.ip(), mount.connections_max).await else {
             return refuse(BUSY);

@@ -49,6 +49,11 @@ pub(super) async fn refusal(
     Some((StatusCode::UNAUTHORIZED, challenge, text).into_response())
 }
 
+/// The name in a request that [`refusal`] has let pass.
+pub(super) fn user(headers: &HeaderMap) -> Option<String> {
+    Some(credentials(headers.get(header::AUTHORIZATION)?)?.0)
+}
+
 fn credentials(value: &HeaderValue) -> Option<(String, String)> {
     let (scheme, encoded) = value.to_str().ok()?.split_once(' ')?;
     let text = String::from_utf8(STANDARD.decode(encoded.trim_ascii()).ok()?).ok()?;

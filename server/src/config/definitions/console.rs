@@ -13,6 +13,8 @@ definitions! {
         "Whether other machines can use the console, at the addresses where they can reach its listener. A published port of a container needs this too. If there is a login, or the listener uses TLS, they also need `millrace.admin.tls`.";
     "millrace.console.allowed.hosts" List "" [DistinctList] Low supported
         "With remote access, the host names under which browsers may open the console, besides `localhost`, IP addresses and the names in `advertised.listeners`. Refusing other names prevents DNS rebinding.";
+    "millrace.console.admin.users" List "" [DistinctList] Low supported
+        "The names from `millrace.admin.users` that may use a console without a login of its own, or `*` for all clients that the admin port accepts. They act as `User:ANONYMOUS`. The others can read only the metrics.";
     "millrace.console.listener.name" String null [Any] Low supported
         "The listener whose login the console uses. If any listener authenticates its clients, the default is one with SASL, preferably not the one between brokers. With a listener without authentication, everybody is `User:ANONYMOUS`.";
     "millrace.console.sample.interval.ms" Int "10000" [Between(100, 60_000)] Low supported

@@ -4,7 +4,7 @@ use super::token_effects::Test;
 
 pub const CONSOLE: &[(&[&str], &[Test])] = &[
     (
-        &["millrace.console.enable", "millrace.console.read.only"],
+        &["millrace.console.enable", "millrace.console.read.only", "millrace.console.admin.users"],
         &[("tools/interop/checks/console_session.py", "modes")],
     ),
     (

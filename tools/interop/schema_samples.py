@@ -37,7 +37,13 @@ message Order {
   google.protobuf.Timestamp at = 15; google.protobuf.Duration wait = 16; google.protobuf.Struct extra = 17;
   google.protobuf.Int64Value count = 18; google.protobuf.Any any = 19;
 }
-message Outer { enum Side { LEFT = 0; } message First {} message Second { string text = 1; } }""",
+message Outer { enum Side { LEFT = 0; } message First {} message Second { string text = 1; } }
+message Maps {
+  message Before { string before = 1; } // map<int32, int32> message Not {
+  map<string, int32> counts = 1 [json_name = "}"];
+  message Buyer { string buyer = 1; } message Seller { string seller = 1; } message Sum { int32 sum = 1; }
+  message Last { map <int32, int32> more = 2; message Deep { bool deep = 1; } }
+}""",
 }
 ANSWERS = {"/subjects/city/versions/1": {"schema": CITY}, "/subjects/geo%2Fcity.proto/versions/1": {"schema": PROTOS["city"]}}
 Samples = Iterator[tuple[dict, bytes, Any]]
@@ -81,7 +87,9 @@ def protobuf(client: SchemaRegistryClient) -> Samples:
     answer = {"schemaType": "PROTOBUF", "schema": PROTOS["order"],
               "references": [{"name": "city.proto", "subject": "geo/city.proto", "version": 1}]}
     for message, shown in [(ParseDict(order, types.Order(raw=b"\0\xff")), order | {"raw": "0x00ff"}),
-                           (types.Outer.Second(text="inner"), {"text": "inner"})]:
+                           (types.Outer.Second(text="inner"), {"text": "inner"}), (types.Maps.Before(before="a"), {"before": "a"}),
+                           (types.Maps.Buyer(buyer="b"), {"buyer": "b"}), (types.Maps.Seller(seller="c"), {"seller": "c"}),
+                           (types.Maps.Last.Deep(deep=True), {"deep": True})]:
         yield answer, ProtobufSerializer(type(message), client)(message, CONTEXT), shown
 
 

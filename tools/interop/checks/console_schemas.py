@@ -73,6 +73,22 @@ def schema(console: Console, offset: int) -> dict:
     return console.get("records/schema", topic="ids", partition=0, offset=offset, part="value")
 
 
+def expect_numbers_and_filters(context: Context, tab: ConsoleTab) -> None:
+    values = [struct.pack(">q", 765432), struct.pack(">q", 2**53 + 1), struct.pack(">d", 0.125), '{"a": {"n": 9}}', '{"a": {"n": 10}}']
+    fill(context, "numbers", [{"key": struct.pack(">i", -5000 - n), "value": value} for n, value in enumerate(values)])
+    tab.load("topics/numbers", tab="records")
+    tab.sees("-5004", "765432", "0x3fc0000000000000")
+    for chosen, shown in [("Integer", str(2**53 + 1)), ("Float", "0.125")]:
+        tab.choose("Values as", chosen)
+        tab.sees(shown)
+    for place, text, shown in [("json_value", "a.n > 9", ["1 record,", "-5004"]), ("integer_key", "-5002", ["1 record,", "0.125"]),
+                               ("json_key", "a.n > 9", ["No record matches"]), ("json_value", "a.n >", ["needs a value at character 6"])]:
+        tab.choose("In", place)
+        tab.fill("Search", text)
+        tab.press("Enter")
+        tab.sees(*shown)
+
+
 @check("console records: the browser decodes Avro, Protobuf and JSON Schema", needs=("venv", "openssl", "chromium"), **OPTIONS)
 def decoding(context: Context) -> None:
     registry, samples = Registry(context.work / "authority"), SAMPLES["records"]
@@ -80,6 +96,8 @@ def decoding(context: Context) -> None:
            "no message number 9": framed(4, b"\2\x12"), "schema cannot be read": framed(BROKEN), "lacks the schema": framed(MISSING)}
     plain = {'"n": 12345678901234567890.10': {"value": '{"n":12345678901234567890.10}'}, r"a\u202eb\u001b": {"value": "a\u202eb\x1b"},
              "ff 00 41": {"value": b"\xff\0A"}, "Tombstone": {"key": "=1+1"}, "xxend": {"value": "x" * 9000 + "end"}}
+    # Java's serializer does not count maps: for it, Maps.Buyer has the indexes 2 and 1, and Maps.Sum has 2 and 3.
+    plain |= {'"buyer": "java"': framed(4, b"\4\4\2\n\4java"), '"sum": 77': framed(4, b"\4\4\6\x08\x4d")}
     with started(context, registry.settings) as console, ConsoleTab(console.address) as tab:
         fill(context, "samples", [*(framed(it["id"], bytes.fromhex(it["hex"])) for it in samples), *bad.values(), *plain.values()])
         tab.load("topics/samples", tab="records", **{"from": "oldest"})
@@ -89,7 +107,11 @@ def decoding(context: Context) -> None:
         same([json.loads(text) for text in tab.value(VALUES)[:len(samples)]], [json.loads(it["shown"]) for it in samples])
         cells = {cell for row in csv.reader(tab.export().splitlines()) for cell in row}
         same({"'=1+1", '{"text":"inner"}', plain["xxend"]["value"]} - cells, set())
+        same(tab.value("document.body.innerText.match(/Ambiguous/g).length"), 1)
+        tab.click("Alternative")
+        tab.sees("Maps.Seller", '"seller": "b"')
         tab.audit()
+        expect_numbers_and_filters(context, tab)
 
 
 @check("console records: paging, following, sending and links in the browser", needs=("venv", "chromium"), long=True, **OPTIONS)

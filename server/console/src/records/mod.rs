@@ -1,6 +1,7 @@
 //! Reads pages of records, and sends single ones, with the Kafka requests of a user.
 
 mod cursor;
+mod json_filter;
 mod merge;
 mod reader;
 mod row;

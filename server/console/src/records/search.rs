@@ -1,10 +1,13 @@
-//! Finds text in a record, in time that is linear in its size.
+//! Decides whether a record matches a search, in time that is linear in its size.
 
 use memchr::memmem::Finder;
 use millrace_formats::record::records::Record;
 use serde::Deserialize;
 
-/// Where the text has to be.
+use super::json_filter::JsonFilter;
+use crate::error::ApiError;
+
+/// Where a search looks, and what its text means.
 #[derive(Clone, Copy, Default, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Place {
@@ -12,36 +15,79 @@ pub(crate) enum Place {
     Anywhere,
     Key,
     ExactKey,
+    IntegerKey,
+    JsonKey,
     Value,
+    JsonValue,
     /// In a name or a value. `name=value` also finds exactly that header.
     Header,
 }
 
-pub(crate) struct Search<'a> {
-    finder: Finder<'a>,
-    place: Place,
+pub(crate) enum Search<'a> {
+    Anywhere(Finder<'a>),
+    Key(Finder<'a>),
+    ExactKey(&'a [u8]),
+    IntegerKey(i64),
+    JsonKey(JsonFilter),
+    Value(Finder<'a>),
+    JsonValue(JsonFilter),
+    Header(Finder<'a>),
 }
 
 impl<'a> Search<'a> {
-    pub(crate) fn new(text: &'a str, place: Place) -> Self {
-        Self { finder: Finder::new(text), place }
+    pub(crate) fn new(text: &'a str, place: Place) -> Result<Self, ApiError> {
+        let filter = || {
+            JsonFilter::parse(text).map_err(|message| {
+                ApiError::invalid(message)
+                    .remedy("Write it like `customer.name = \"Jo Doe\" and total >= 10`.")
+            })
+        };
+        Ok(match place {
+            Place::Anywhere => Self::Anywhere(Finder::new(text)),
+            Place::Key => Self::Key(Finder::new(text)),
+            Place::ExactKey => Self::ExactKey(text.as_bytes()),
+            Place::IntegerKey => Self::IntegerKey(text.trim().parse().map_err(|_| {
+                ApiError::invalid("The key must be a signed integer of at most 64 bits.")
+            })?),
+            Place::JsonKey => Self::JsonKey(filter()?),
+            Place::Value => Self::Value(Finder::new(text)),
+            Place::JsonValue => Self::JsonValue(filter()?),
+            Place::Header => Self::Header(Finder::new(text)),
+        })
     }
 
     pub(super) fn matches(&self, record: &Record<'_>) -> bool {
-        let text = self.finder.needle();
-        let is_in = |bytes: Option<&[u8]>| bytes.is_some_and(|it| self.finder.find(it).is_some());
-        let is_in_header = || {
-            record.headers.iter().any(|(name, value)| {
-                let wanted = text.strip_prefix(name).and_then(|rest| rest.strip_prefix(b"="));
-                is_in(Some(name)) || is_in(value) || (wanted.is_some() && wanted == value)
-            })
-        };
-        match self.place {
-            Place::Anywhere => is_in(record.key) || is_in(record.value) || is_in_header(),
-            Place::Key => is_in(record.key),
-            Place::ExactKey => record.key == Some(text),
-            Place::Value => is_in(record.value),
-            Place::Header => is_in_header(),
+        match self {
+            Self::Anywhere(text) => {
+                is_in(text, record.key) || is_in(text, record.value) || is_in_header(text, record)
+            }
+            Self::Key(text) => is_in(text, record.key),
+            Self::ExactKey(key) => record.key == Some(key),
+            Self::IntegerKey(key) => record.key.and_then(integer) == Some(*key),
+            Self::JsonKey(filter) => record.key.is_some_and(|it| filter.matches(it)),
+            Self::Value(text) => is_in(text, record.value),
+            Self::JsonValue(filter) => record.value.is_some_and(|it| filter.matches(it)),
+            Self::Header(text) => is_in_header(text, record),
         }
+    }
+}
+
+fn is_in(text: &Finder<'_>, bytes: Option<&[u8]>) -> bool {
+    bytes.is_some_and(|it| text.find(it).is_some())
+}
+
+fn is_in_header(text: &Finder<'_>, record: &Record<'_>) -> bool {
+    record.headers.iter().any(|(name, value)| {
+        let wanted = text.needle().strip_prefix(name).and_then(|rest| rest.strip_prefix(b"="));
+        is_in(text, Some(name)) || is_in(text, value) || (wanted.is_some() && wanted == value)
+    })
+}
+
+/// Reads what Kafka's serializers for `Short`, `Integer` and `Long` write.
+fn integer(bytes: &[u8]) -> Option<i64> {
+    match *bytes {
+        [a, b] => Some(i16::from_be_bytes([a, b]).into()),
+        [a, b, c, d] => Some(i32::from_be_bytes([a, b, c, d]).into()),
+        _ => bytes.try_into().ok().map(i64::from_be_bytes),
     }
 }

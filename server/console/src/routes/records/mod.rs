@@ -59,7 +59,7 @@ fn list(call: &Call<'_>) -> Result<Reply, ApiError> {
     let selection = Selection {
         topic: &body.topic,
         partitions: body.partitions.as_deref().unwrap_or_default(),
-        search: body.search.as_deref().map(|text| Search::new(text, place)),
+        search: body.search.as_deref().map(|text| Search::new(text, place)).transpose()?,
         limit,
         detail: Detail::Brief,
     };

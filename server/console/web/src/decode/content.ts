@@ -4,15 +4,15 @@ import type { Part, Schema } from "../api/records";
 import { avro } from "./avro";
 import { asText, fromBase64, hex } from "./bytes";
 import * as json from "./json";
+import { asNumber, looksLikeInteger } from "./numbers";
 import { protobuf } from "./protobuf";
-import type { Decode } from "./reader";
+import type { Decode, Decoded } from "./reader";
 
 /** A zero and the ID of the schema, in Confluent's wire format. */
 const PREFIX_BYTES = 5;
 
-export interface Content {
+export interface Content extends Decoded {
   format: string;
-  text: string;
   bytes: Uint8Array;
   isJson?: boolean;
   schema?: Schema;
@@ -23,10 +23,11 @@ export interface Content {
 export interface Codec {
   format: string;
   schema: Schema;
-  decode: Decode;
+  decode: (bytes: Uint8Array) => Decoded;
 }
 
 const reason = (cause: unknown) => (cause instanceof Error ? cause.message.slice(0, 200) : String(cause));
+const unambiguous = (decode: Decode) => (bytes: Uint8Array) => ({ text: decode(bytes) });
 
 function decodeJson(bytes: Uint8Array): string {
   const text = asText(bytes, false) ?? "";
@@ -37,9 +38,9 @@ function decodeJson(bytes: Uint8Array): string {
 /** Returns a sentence if the schema is of no use. */
 export function codecOf(schema: Schema): Codec | string {
   try {
-    if (schema.format === "AVRO") return { format: "Avro", schema, decode: avro(schema.texts) };
+    if (schema.format === "AVRO") return { format: "Avro", schema, decode: unambiguous(avro(schema.texts)) };
     if (schema.format === "PROTOBUF") return { format: "Protobuf", schema, decode: protobuf(schema.texts) };
-    if (schema.format === "JSON") return { format: "JSON Schema", schema, decode: decodeJson };
+    if (schema.format === "JSON") return { format: "JSON Schema", schema, decode: unambiguous(decodeJson) };
     return "The schema has an unknown format.";
   } catch (cause) {
     return `The schema cannot be read: ${reason(cause)}.`;
@@ -52,15 +53,21 @@ export function schemaId(part: Part | null): number | undefined {
   return id > 0 ? id : undefined;
 }
 
-export function contentOf(part: Part, codec?: Codec | string): Content {
+/** `chosen` is the format that the user wants. Data that does not fit it is shown as binary. */
+export function contentOf(part: Part, codec?: Codec | string, chosen = ""): Content {
   const bytes = fromBase64(part.base64 ?? "");
   const isTruncated = bytes.length < part.size;
   const binary = (problem?: string) => ({ format: "Binary", text: `0x${hex(bytes)}`, bytes, problem });
+  const format = chosen || (!codec && looksLikeInteger(bytes) && "Integer");
+  if (format) {
+    const text = isTruncated ? undefined : asNumber(bytes, format);
+    return text === undefined ? binary() : { format, text, bytes };
+  }
   if (typeof codec === "string") return binary(codec);
   if (codec && isTruncated) return { ...binary(), schema: codec.schema };
   if (codec) {
     try {
-      return { format: codec.format, text: codec.decode(bytes.subarray(PREFIX_BYTES)), bytes, isJson: true, schema: codec.schema };
+      return { format: codec.format, ...codec.decode(bytes.subarray(PREFIX_BYTES)), bytes, isJson: true, schema: codec.schema };
     } catch (cause) {
       return { ...binary(`The data is not valid ${codec.format}: ${reason(cause)}.`), schema: codec.schema };
     }

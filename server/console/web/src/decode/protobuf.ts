@@ -2,7 +2,8 @@
 
 import { common, Enum, type Field, MapField, Namespace, parse, Root, Type } from "protobufjs";
 import * as json from "./json";
-import { Budget, choose, type Decode, Reader } from "./reader";
+import { outlineOf, readMessageNames } from "./message-indexes";
+import { Budget, choose, type Decoded, Reader } from "./reader";
 
 const [VARINT, FIXED_64, SIZED, GROUP, GROUP_END, FIXED_32] = [0, 1, 2, 3, 4, 5];
 
@@ -46,9 +47,7 @@ const BUILT_IN = [
    message LatLng { double latitude = 1; double longitude = 2; }`,
 ];
 
-const messagesIn = (scope: unknown) => (scope instanceof Namespace ? scope.nestedArray.filter((it) => it instanceof Type) : []);
-
-export function protobuf(texts: string[]): Decode {
+export function protobuf(texts: string[]): (bytes: Uint8Array) => Decoded {
   const files = [...texts, ...BUILT_IN.map((text) => `syntax = "proto3"; ${text}`)].map((text) => parse(text, { keepCase: true }));
   const types = new Map<string, Type | Enum>();
   function collect(item: unknown) {
@@ -58,18 +57,29 @@ export function protobuf(texts: string[]): Decode {
   for (const name of WELL_KNOWN) collect(Root.fromJSON(common.get(`google/protobuf/${name}.proto`) ?? {}));
   for (const file of files) collect(file.root);
   const main = choose(files, 0n, "file");
-  const outermost = messagesIn(main.package ? main.root.define(main.package) : main.root);
+  const outline = outlineOf(choose(texts, 0n, "file"));
   return (bytes) => {
-    // The indexes lead to the message through those that enclose it. None means the first one.
     const reader = new Reader(bytes);
-    const count = reader.zigzag();
-    let type = choose(outermost, count ? reader.zigzag() : 0n, "message");
-    for (let level = 1; level < count; level++) type = choose(messagesIn(type), reader.zigzag(), "message");
-    return new Decoding(types, new Budget(bytes)).value(type, [{ wire: SIZED, bytes: reader.take(reader.left) }]);
+    const names = readMessageNames(reader, outline);
+    const items = [{ wire: SIZED, bytes: reader.take(reader.left) }];
+    const [readings, failures] = [[] as { name: string; text: string; unknownFields: number }[], [] as unknown[]];
+    for (const name of names) {
+      const decoding = new Decoding(types, new Budget(bytes));
+      try {
+        const type = main.root.lookupType(main.package ? `.${main.package}.${name}` : `.${name}`);
+        readings.push({ name, text: decoding.value(type, items), unknownFields: decoding.unknownFields });
+      } catch (cause) {
+        failures.push(cause);
+      }
+    }
+    const [best, other] = readings.sort((a, b) => a.unknownFields - b.unknownFields);
+    if (!best) throw failures[0];
+    return { text: best.text, alternative: other?.unknownFields === best.unknownFields && other.text !== best.text ? other : undefined };
   };
 }
 
 class Decoding {
+  unknownFields = 0;
   private readonly types: Map<string, Type | Enum>;
   private readonly budget: Budget;
   private readonly kinds = new Map<Field, Kind>();
@@ -124,6 +134,7 @@ class Decoding {
   private message(type: Type, fields: Fields): string {
     const entry = ([id, items]: [number, Item[]]): [string, string] => {
       const field = type.fieldsById[id];
+      if (!field) this.unknownFields++;
       return [this.budget.name(field?.name ?? String(id)), this.field(field, items)];
     };
     return this.wellKnown(type, fields) ?? json.object(Array.from(fields, entry));

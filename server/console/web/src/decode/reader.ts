@@ -3,6 +3,12 @@
 /** Turns what follows the schema ID into JSON text, or throws. */
 export type Decode = (bytes: Uint8Array) => string;
 
+export interface Decoded {
+  text: string;
+  /** Another message of the schema that the producer may have meant, and that fits the data equally well. */
+  alternative?: { name: string; text: string };
+}
+
 const DEPTH_MAX = 200;
 /** Work is counted in characters of output. Values can take no bytes, and a name in a schema can be very long. */
 const WORK_MIN = 200_000;

@@ -11,9 +11,9 @@ const LOADED_BYTES_MAX = 32 << 20;
 const COLUMNS = ["partition", "offset", "timestamp_ms", "transaction", "is_truncated", "problem"] as const;
 
 /** Adds what the page shows. JSON stays a string, so that no reader rounds its numbers. */
-function described(part: Part | null, codec?: Codec | string): (Part & { format?: string; text?: string }) | null {
+function described(part: Part | null, codec?: Codec | string, chosen?: string): (Part & { format?: string; text?: string }) | null {
   if (part?.base64 == null) return part;
-  const content = contentOf(part, codec);
+  const content = contentOf(part, codec, chosen);
   return { format: content.format, text: content.text, ...part };
 }
 
@@ -26,8 +26,8 @@ export async function exportRecords(source: Source, rows: TopicRecord[], type: "
     if (loads) loadedBytes += JSON.stringify(record).length;
     records.push({
       ...record,
-      key: described(record.key, await source.codec(record, "key")),
-      value: described(record.value, await source.codec(record, "value")),
+      key: described(record.key, await source.codec(record, "key"), source.formats.key),
+      value: described(record.value, await source.codec(record, "value"), source.formats.value),
       headers: record.headers.map(({ name, value }) => ({ name: described(name), value: described(value) })),
     });
   }

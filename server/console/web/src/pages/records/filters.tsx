@@ -3,10 +3,18 @@
 import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import type { RecordQuery } from "../../api/records";
+import { NUMBER_FORMATS } from "../../decode/numbers";
 import { Button, Form, format, Input, Select, setParams, useParam, useSession } from "../../ui";
 
 const STARTS = [["", "Newest"], ["oldest", "Oldest"], ["offset", "An offset"], ["time", "A time"]] as const;
-const PLACES = [["", "Anywhere"], ["exact_key", "Whole key"], ["key", "Key"], ["value", "Value"], ["header", "Headers"]] as const;
+const PLACES = [
+  ["", "Anywhere"], ["exact_key", "Whole key"], ["key", "Key"], ["integer_key", "Integer key"], ["json_key", "JSON key"],
+  ["value", "Value"], ["json_value", "JSON value"], ["header", "Headers"],
+] as const;
+const EXAMPLES = new Map([
+  ["header", "Text, or name=value"], ["integer_key", "42"], ["json_key", "id = 42"], ["json_value", "user.id = 42 and total > 9"],
+]);
+const FORMATS = [["", "Detected"], ...NUMBER_FORMATS.map((it) => [it, it] as const), ["Hex", "Hex"]] as const;
 const PARTITIONS_MAX = 100_000;
 
 type Filters = Record<"from" | "at" | "partitions" | "search" | "in", string>;
@@ -33,6 +41,11 @@ export function queryOf(topic: string, filters: Filters): RecordQuery | string {
 /** The URL has milliseconds, so that a link means the same in every time zone. */
 const localTime = (ms: number) => format.dateTime(ms).replace(" ", "T");
 
+function FormatSelect({ label, param }: { label: string; param: string }) {
+  const [value, setValue] = useParam(param);
+  return <Select<string> label={label} options={FORMATS} value={value} onChange={setValue} />;
+}
+
 export function FilterForm({ onSubmit, children }: { onSubmit: () => void; children: ComponentChildren }) {
   const filters = useFilters();
   const { hides_contents } = useSession();
@@ -57,8 +70,10 @@ export function FilterForm({ onSubmit, children }: { onSubmit: () => void; child
       <Input label="Partitions" placeholder="All, or 0, 4-7" {...field("partitions")} />
       {!hides_contents && (
         <>
-          <Input label="Search" type="search" placeholder={draft.in === "header" ? "Text, or name=value" : "Text"} {...field("search")} />
+          <Input label="Search" type="search" placeholder={EXAMPLES.get(draft.in) ?? "Text"} {...field("search")} />
           <Select<string> label="In" options={PLACES} {...field("in")} />
+          <FormatSelect label="Keys as" param="key_as" />
+          <FormatSelect label="Values as" param="value_as" />
         </>
       )}
       <Button submit kind="primary">Show</Button>

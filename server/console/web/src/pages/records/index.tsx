@@ -7,7 +7,7 @@ import { FilterForm, queryOf, useFilters } from "./filters";
 import { RecordList } from "./list";
 import { RecordDialog } from "./record";
 import { SendDialog } from "./send";
-import { Source } from "./source";
+import { useSource } from "./source";
 import "./records.css";
 
 export function Records({ topic }: { topic: string }) {
@@ -20,7 +20,7 @@ export function Records({ topic }: { topic: string }) {
   const isLive = Boolean(follow) && !filters.from;
   const query = useMemo(() => queryOf(topic, filters), [topic, JSON.stringify(filters), generation]);
   const feed = useMemo(() => (typeof query === "string" ? undefined : new Feed(query)), [query, generation]);
-  const source = useMemo(() => new Source(topic, session.has_schema_registry), [topic, generation]);
+  const source = useSource(topic, generation);
 
   useEffect(() => {
     void feed?.more();

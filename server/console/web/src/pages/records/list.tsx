@@ -68,7 +68,7 @@ function Nothing({ feed: { query }, isLive, page }: ListProps & { page: RecordPa
   if (query.search) {
     return (
       <Empty title={<>No record matches “<Text value={query.search} />”{!isComplete && " so far"}</>}>
-        Upper and lower case differ. In Avro and Protobuf, a search finds strings, but not numbers or the names of fields.
+        Upper and lower case differ. In Avro and Protobuf, a search for text finds strings, but not numbers or fields.
       </Empty>
     );
   }
@@ -147,6 +147,7 @@ function Line({ source, record, name }: { source: Source; record: TopicRecord; n
   return (
     <>
       {content.problem && name === "value" && <Badge tone="warning">Not decoded</Badge>}
+      {content.alternative && <Badge tone="warning">Ambiguous</Badge>}
       <Text mono value={content.isJson ? content.text.replace(/[\r\n]\s*/g, " ") : content.text} />
     </>
   );

@@ -5,9 +5,10 @@ import type { Part, TopicRecord } from "../../api/records";
 import { hexDump } from "../../decode/bytes";
 import { type Content, contentOf, schemaId } from "../../decode/content";
 import * as json from "../../decode/json";
+import { asNumber, NUMBER_FORMATS } from "../../decode/numbers";
 import { Badge, Button, Callout, CopyButton, Dialog, download, Facts, Failure, format, Icon, Loaded, Muted, Prose, Row } from "../../ui";
 import { Segments, Table, Text, topicUrl, useQuery, useSession, visibleLines } from "../../ui";
-import { type PartName, Source, useContent } from "./source";
+import { type PartName, type Source, useContent, useSource } from "./source";
 
 /** A browser takes seconds to lay out much more. */
 const SHOWN_CHARACTERS = 200_000;
@@ -40,8 +41,7 @@ export function TransactionBadge({ record: { transaction } }: { record: TopicRec
 
 /** The record that a link names. */
 export function RecordDialog({ topic, id, close }: { topic: string; id: string; close: () => void }) {
-  const { has_schema_registry } = useSession();
-  const source = useMemo(() => new Source(topic, has_schema_registry), [topic]);
+  const source = useSource(topic);
   const [partition, offset] = id.split("-");
   const query = useQuery<TopicRecord>("records/detail", { topic, partition, offset }, 0);
   return (
@@ -69,7 +69,8 @@ export function ListedRecord({ source, record }: RecordProps) {
 function RecordView({ source, record }: RecordProps) {
   if (record.problem) return <Callout tone="bad"><Prose text={record.problem} /></Callout>;
   const { partition, offset, transaction, headers, header_count } = record;
-  const link = location.origin + topicUrl(source.topic, { tab: "records", record: idOf(record) });
+  const tab = { tab: "records", key_as: source.formats.key, value_as: source.formats.value };
+  const link = location.origin + topicUrl(source.topic, { ...tab, record: idOf(record) });
   const text = (part: Part | null) => (part ? contentOf(part).text : null);
   return (
     <div class="stack record">
@@ -96,7 +97,7 @@ function RecordView({ source, record }: RecordProps) {
       {header_count > headers.length && <Muted>Not shown: {format.plural(header_count - headers.length, "header")}.</Muted>}
       <Row>
         <CopyButton text={link} label="Copy link" />
-        <a href={topicUrl(source.topic, { tab: "records", from: "offset", at: offset, partitions: partition })}>Browse from here</a>
+        <a href={topicUrl(source.topic, { ...tab, from: "offset", at: offset, partitions: partition })}>Browse from here</a>
       </Row>
     </div>
   );
@@ -113,9 +114,10 @@ function PartView({ source, record, name }: RecordProps & { name: PartName }) {
 }
 
 /** The text of a view, and whether that is all of it. */
-function shown({ text, bytes, isJson, schema }: Content, view: string): [string, boolean] {
+function shown({ text, bytes, isJson, schema, alternative }: Content, view: string): [string, boolean] {
   if (view === "Hex") return [hexDump(bytes.subarray(0, SHOWN_HEX_BYTES)), bytes.length <= SHOWN_HEX_BYTES];
-  const all = view === "Schema" && schema ? schema.texts.map((it) => (json.isValid(it) ? json.indent(it) : it)).join("\n\n") : text;
+  const decoded = (view === "Alternative" ? alternative?.text : asNumber(bytes, view)) ?? text;
+  const all = view === "Schema" && schema ? schema.texts.map((it) => (json.isValid(it) ? json.indent(it) : it)).join("\n\n") : decoded;
   const start = all.slice(0, SHOWN_CHARACTERS);
   return [isJson && view !== "Schema" && view !== "Text" ? json.indent(start) : start, start === all];
 }
@@ -123,11 +125,13 @@ function shown({ text, bytes, isJson, schema }: Content, view: string): [string,
 function ContentView({ label, file, part, content }: { label: string; file: string; part: Part; content: Content }) {
   const { has_schema_registry } = useSession();
   const first = content.format === "Binary" ? "Hex" : content.format;
-  const views = [...new Set([first, ...(first === "JSON" ? ["Text"] : []), "Hex", ...(content.schema ? ["Schema"] : [])])];
-  const [chosen, choose] = useState<string>();
-  const view = chosen ?? first;
-  const [text, isAll] = useMemo(() => shown(content, view), [content, view]);
   const [id, isWhole] = [schemaId(part), content.bytes.length === part.size];
+  const numbers = NUMBER_FORMATS.filter((it) => isWhole && !content.isJson && asNumber(content.bytes, it));
+  const offered = [first, first === "JSON" && "Text", content.alternative && "Alternative", ...numbers, "Hex", content.schema && "Schema"];
+  const views = [...new Set(offered.filter((it) => typeof it === "string"))];
+  const [chosen, choose] = useState<string>();
+  const view = views.find((it) => it === chosen) ?? first;
+  const [text, isAll] = useMemo(() => shown(content, view), [content, view]);
   const size = (isWhole ? "" : `${format.bytes(content.bytes.length)} of `) + format.bytes(part.size);
   return (
     <section class="record-part" role="group" aria-label={label}>
@@ -139,6 +143,12 @@ function ContentView({ label, file, part, content }: { label: string; file: stri
         {isWhole && <Button kind="quiet" onClick={() => download(`${file}.bin`, content.bytes)}><Icon name="download" />Download</Button>}
       </Row>
       {content.problem && <Callout tone="warning" title={`Not decoded with schema ${id}`}><Prose text={content.problem} /></Callout>}
+      {content.alternative && (
+        <Callout>
+          Serializers number the messages after a map differently. If Java's wrote this record, it is
+          a <Text mono value={content.alternative.name} />: choose Alternative.
+        </Callout>
+      )}
       <pre class={view === "Hex" ? "hex" : undefined} tabIndex={0}>{visibleLines(text)}</pre>
       {!isAll && <Muted>The rest is too long to show. Copy or download it.</Muted>}
       {id && !has_schema_registry && (

@@ -31,7 +31,11 @@ pub(crate) async fn learn_own_password<E: Env>(broker: Rc<Broker<E>>) {
         }
         let security = after_restart(env, security).await;
         let Some(user) = security.login.as_ref().and_then(InitialUser::of_login) else { continue };
-        if try_logins(env, &security, &addresses).await.contains(&Answer::Accepted) {
+        let answers = try_logins(env, &security, &addresses).await;
+        if is_disputed(&answers) && broker.sasl.early_users.take().is_some() {
+            continue;
+        }
+        if answers.contains(&Answer::Accepted) {
             let mut image = MetadataImage::clone(&broker.image());
             let with_user = env.run_blocking(move || {
                 let users = &mut Arc::make_mut(&mut image.access).credentials;
@@ -42,6 +46,13 @@ pub(crate) async fn learn_own_password<E: Env>(broker: Rc<Broker<E>>) {
             broker.sasl.early_users.replace(with_user.await.ok());
         }
     }
+}
+
+/// Whether a password is refused, and accepted at most once. A controller also asks itself, so it would otherwise keep a revoked password
+/// for good that an outdated controller has once accepted.
+fn is_disputed(answers: &[Answer]) -> bool {
+    answers.iter().any(|it| matches!(it, Answer::Refused(_)))
+        && answers.iter().filter(|it| **it == Answer::Accepted).count() <= 1
 }
 
 /// Whether the broker's image has the users of the cluster. That of a broker with shards always has.
@@ -91,4 +102,18 @@ const fn serves_quorum(api: ApiKey) -> bool {
             | ApiKey::DescribeQuorum
             | ApiKey::DescribeCluster
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::connection::NodeErrorCause;
+
+    #[test]
+    fn controller_cannot_vouch_for_its_own_password() {
+        let refused = || Answer::Refused(NodeErrorCause::Tls(String::new()));
+        assert!(is_disputed(&[Answer::Accepted, refused(), Answer::Absent]));
+        assert!(!is_disputed(&[Answer::Accepted, refused(), Answer::Accepted]));
+        assert!(!is_disputed(&[Answer::Accepted, Answer::TimedOut]));
+    }
 }

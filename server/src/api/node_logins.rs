@@ -31,6 +31,7 @@ const REFUSED: &str = "refused";
 const UNKNOWN: &str = "unknown";
 const LOCKED_OUT: &str = "locked.out";
 const UNUSABLE_STORE: &str = "unusable.store";
+const UNUSABLE_LOGIN: &str = "unusable.login";
 
 const INTERVAL_MS: u64 = 15_000;
 /// While the broker's own listener has only refused it, because its readiness depends on that.
@@ -102,6 +103,7 @@ async fn try_all<E: Env>(broker: &Broker<E>) -> Findings {
     };
     let (mut findings, more) = zip(try_brokers(broker, &ids), try_controllers(broker)).await;
     findings.extend(more.into_iter().chain(of_stores));
+    findings.extend(read_logins(broker).await);
     let previous = broker.node_logins.latest.replace(findings.clone());
     let refusals: Vec<_> = findings.iter().filter(|(kind, _)| *kind == REFUSED).collect();
     broker.metrics.counters().set_refused_logins(refusals.len() as u64);
@@ -171,6 +173,22 @@ async fn load_stores<E: Env>(broker: &Broker<E>) -> Findings {
         Ok(listeners) => listeners.into_iter().map(|name| (UNUSABLE_STORE, name)).collect(),
         Err(error) => vec![(UNKNOWN, error.to_string())],
     }
+}
+
+/// If the files have no valid login, the trials use the current one, and so say nothing about a restart.
+async fn read_logins<E: Env>(broker: &Broker<E>) -> Findings {
+    let to_brokers = broker.config.cluster.as_ref().map(|it| &it.broker_security);
+    let to_controllers = controllers(&broker.config).map(|it| it.0);
+    let mut findings = Findings::new();
+    for security in to_brokers.into_iter().chain(to_controllers) {
+        let Some(source) = security.login_source.clone() else { continue };
+        match broker.client.env().run_blocking(move || source.is_unusable()).await {
+            Ok(false) => {}
+            Ok(true) => findings.push((UNUSABLE_LOGIN, security.listener.clone())),
+            Err(error) => findings.push((UNKNOWN, error.to_string())),
+        }
+    }
+    findings
 }
 
 async fn findings<E: Env>(broker: Rc<Broker<E>>, is_fresh: bool) -> Findings {

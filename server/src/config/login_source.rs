@@ -12,6 +12,18 @@ use super::{file, read_file, sasl};
 use crate::sasl::Mechanism;
 use crate::sasl::client::Login;
 
+/// The settings that decide whether a node needs a login for a listener.
+const PROTOCOL_KEYS: [&str; 4] = [
+    "controller.listener.names",
+    "inter.broker.listener.name",
+    "listener.security.protocol.map",
+    "security.inter.broker.protocol",
+];
+
+fn protocols(settings: &Settings) -> [Option<String>; 4] {
+    PROTOCOL_KEYS.map(|key| settings.explicit(key).map(str::to_owned))
+}
+
 /// Where settings come from. The values have their references to config providers.
 #[derive(Default)]
 pub(super) struct Origin {
@@ -58,6 +70,8 @@ pub struct LoginSource {
     jaas_file: JaasFile,
     listener: String,
     mechanism_key: String,
+    /// The values of `PROTOCOL_KEYS` at the start.
+    protocols: [Option<String>; 4],
     adopted: SharedLogin,
 }
 
@@ -76,17 +90,31 @@ impl LoginSource {
             jaas_file: settings.jaas_file.unread(),
             listener: listener.to_owned(),
             mechanism_key: mechanism_key.to_owned(),
+            protocols: protocols(settings),
             adopted: SharedLogin::default(),
         })
     }
 
     /// The login that the node would have after a restart, if the files have one with a password. This blocks.
     pub(crate) fn read(&self) -> Option<Login> {
-        let mut settings = self.origin.read()?;
-        settings.jaas_file = self.jaas_file.unread();
+        let settings = self.settings()?;
         let login = sasl::node_login(&settings, &self.listener, &self.mechanism_key).ok()?;
         // Each new login would ask the identity provider for a token.
         (login.mechanism() != Mechanism::OAuthBearer).then_some(login)
+    }
+
+    /// Whether the files lack a login that the next start needs. With other protocols, it may need none. This blocks.
+    pub(crate) fn is_unusable(&self) -> bool {
+        self.settings().is_none_or(|settings| {
+            protocols(&settings) == self.protocols
+                && sasl::node_login(&settings, &self.listener, &self.mechanism_key).is_err()
+        })
+    }
+
+    fn settings(&self) -> Option<Settings> {
+        let mut settings = self.origin.read()?;
+        settings.jaas_file = self.jaas_file.unread();
+        Some(settings)
     }
 
     /// The login that has replaced the one from the start.

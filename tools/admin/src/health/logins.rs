@@ -92,6 +92,13 @@ fn judge(responses: &Responses<ConfigEntries>, purpose: Purpose, report: &mut Re
                         .item(format!("node {id}: listener {subject}"))
                         .remedy("correct the key store or the trust store, as the log of the node explains");
                 }
+                "unusable.login" => {
+                    let message = "nodes cannot read their own login from their files";
+                    report
+                        .add(severity(purpose == Purpose::Restart(*id)), LOGINS, message)
+                        .item(format!("node {id}: listener {subject}"))
+                        .remedy("correct sasl.jaas.config, the JAAS file or the file of the config provider, or the node will not start again");
+                }
                 "unknown" => report.fail(LOGINS, format!("node {id}: {subject}")),
                 _ => {}
             }

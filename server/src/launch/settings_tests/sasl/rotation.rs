@@ -40,6 +40,15 @@ fn node_keeps_its_password_until_it_is_refused_and_then_reads_the_new_one() {
         fs::write(dir.join("secret"), "p").unwrap();
         assert_eq!(works_now_and_after_restart().await, [true, true]);
 
+        let source = security.login_source.as_ref().unwrap();
+        assert!(!source.is_unusable());
+        fs::remove_file(dir.join("secret")).unwrap();
+        assert!(source.is_unusable());
+        fs::write(&file, NODE).unwrap();
+        assert!(source.is_unusable());
+        fs::write(&file, NODE.replace("C:SASL_PLAINTEXT", "C:PLAINTEXT")).unwrap();
+        assert!(!source.is_unusable());
+
         fs::remove_dir_all(&dir).unwrap();
         let failures = client.authentications(AuthenticationResult::Failed);
         assert_eq!(try_logins(env, &security, &address).await, [Answer::Accepted]);

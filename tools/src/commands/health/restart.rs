@@ -86,9 +86,14 @@ impl Restart {
     ) -> Result<(), CommandError> {
         let id = self.id;
         let is_broker = survey.metadata.node(id).is_some() || survey.fenced.contains(&id);
-        logins::check(survey, Purpose::Restart(id), report);
+        let has_logins = logins::check(survey, Purpose::Restart(id), report);
         if is_broker {
             self.check_partitions(survey, report);
+        } else if has_logins {
+            let message = "brokers cannot check the password and the certificates of a controller";
+            report
+                .add(Severity::NotChecked, logins::LOGINS, message)
+                .remedy("use --bootstrap-controller");
         }
         // A broker needs the quorum too, which moves its leaders.
         match voters::found(survey.quorum(), report) {

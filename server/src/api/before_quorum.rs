@@ -2,6 +2,7 @@
 
 use std::future::ready;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use millrace_engine::codec::Reader;
@@ -9,6 +10,7 @@ use millrace_engine::io::Env;
 
 use super::describe_cluster::{CONTROLLERS, check_endpoint_type, error_response};
 use super::{Broker, RequestContext, RequestError, ResponseFuture, decode_body, respond};
+use crate::cluster::connection::NodeConnection;
 use crate::protocol::messages::{
     DescribeClusterRequest, DescribeClusterResponse, FetchRequest, FetchResponse,
 };
@@ -23,34 +25,66 @@ pub(super) const SERVED: &[ApiKey] = &[
     ApiKey::DescribeCluster,
 ];
 
+const CLIENT_ID: &str = "millrace-quorum-trial";
+const UNREACHABLE: &str = "no broker can join, because this node cannot use its own controller listener: correct its address in \
+                           controller.quorum.voters and advertised.listeners, or its credentials, and restart it";
+
 /// Starts to process a request, and sets `join_request` if it is that of a broker that may join.
 pub(super) fn dispatch<E: Env>(
     broker: &Rc<Broker<E>>,
-    join_request: &AtomicBool,
+    join_request: &Arc<AtomicBool>,
     context: RequestContext,
     reader: Reader,
 ) -> Result<ResponseFuture, RequestError> {
-    let outcome = match context.header.api {
+    match context.header.api {
         ApiKey::Fetch => {
             let refusal = refusal(broker, &context, &decode_body(&context.header, reader)?);
-            if let Some(error) = refusal {
-                tracing::warn!(client = %context, error = error.name(), "a broker cannot join this node");
-            } else if !join_request.swap(true, Ordering::Relaxed) {
-                tracing::info!(client = %context, "a broker wants to join this node");
-            }
-            // The broker tries again until the quorum runs.
-            let error_code = refusal.unwrap_or(ErrorCode::BrokerNotAvailable).code();
-            let response = FetchResponse { error_code, ..Default::default() };
-            respond::<E, FetchRequest>(broker, &context, response)
+            let (broker, join_request) = (Rc::clone(broker), Arc::clone(join_request));
+            Ok(Box::pin(async move {
+                if let Some(error) = refusal {
+                    tracing::warn!(client = %context, error = error.name(), "a broker cannot join this node");
+                } else if let Err(reason) = reach_own_listener(&broker).await {
+                    tracing::warn!(%reason, "{UNREACHABLE}");
+                } else if !join_request.swap(true, Ordering::Relaxed) {
+                    tracing::info!(client = %context, "a broker wants to join this node");
+                }
+                // The broker tries again until the quorum runs.
+                let error_code = refusal.unwrap_or(ErrorCode::BrokerNotAvailable).code();
+                let response = FetchResponse { error_code, ..Default::default() };
+                respond::<E, FetchRequest>(&broker, &context, response)
+            }))
         }
         ApiKey::DescribeCluster => {
             let response = describe(broker, &context, &decode_body(&context.header, reader)?);
-            respond::<E, DescribeClusterRequest>(broker, &context, response)
+            Ok(Box::pin(ready(respond::<E, DescribeClusterRequest>(broker, &context, response))))
         }
-        api if SERVED.contains(&api) => return super::handle(Rc::clone(broker), context, reader),
-        api => return Err(RequestError::UnsupportedApi(api)),
+        api if SERVED.contains(&api) => super::handle(Rc::clone(broker), context, reader),
+        api => Err(RequestError::UnsupportedApi(api)),
+    }
+}
+
+/// Tries the addresses, the login and the permission without which the node's own broker could not start in a quorum. A single node has
+/// never needed them.
+async fn reach_own_listener<E: Env>(broker: &Broker<E>) -> Result<(), String> {
+    let (Some(cluster), Some(own)) = (&broker.config.cluster, &broker.config.controller) else {
+        return Ok(());
     };
-    Ok(Box::pin(ready(outcome)))
+    let (env, security) = (broker.client.env(), &cluster.controller_security);
+    let timeout_ms = cluster.quorum.request_timeout_ms;
+    let advertised = own.listeners.first().and_then(|it| it.advertised.as_ref());
+    let request = DescribeClusterRequest { endpoint_type: CONTROLLERS, ..Default::default() };
+    for address in own.voters.iter().map(|(_, address)| address).chain(advertised) {
+        let connected = NodeConnection::connect_with(env, address, CLIENT_ID, timeout_ms, security);
+        let connection = connected.await.map_err(|error| error.to_string())?;
+        let response = connection.call(&request, timeout_ms).await.map_err(|it| it.to_string())?;
+        if response.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
+            return Err(format!("{address}: the principal of this node lacks ClusterAction"));
+        }
+        if response.controller_id >= 0 || !broker.is_of_cluster(response.cluster_id.as_str()) {
+            return Err(format!("{address} belongs to another node or listener"));
+        }
+    }
+    Ok(())
 }
 
 /// Why this fetch is no reason to become a quorum, which cannot be undone.

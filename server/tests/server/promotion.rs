@@ -40,6 +40,20 @@ fn broker_joins_a_single_node_that_has_data() {
 }
 
 #[test]
+fn node_that_could_not_reach_its_own_controller_stays_single() {
+    let own = settings(0, &[unused_port()]);
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let stale = format!("controller.quorum.voters=0@{}", silent.local_addr().unwrap());
+    let impatient = "controller.quorum.request.timeout.ms=200";
+    let node =
+        Broker::start("stale-voter", &[texts(&own), vec![stale.as_str(), impatient]].concat());
+    let _joiner = Broker::spawn("stale-voter-joiner", &[texts(&own), JOINER.to_vec()].concat());
+    node.wait_for_log("cannot use its own controller listener");
+    assert_eq!(node.connect().call(&create_topic("t", 1), 7).topics[0].error_code, 0);
+    assert!(!node.log().contains("wants to join"));
+}
+
+#[test]
 fn strangers_leave_a_single_node_as_it_is() {
     let port = unused_port();
     let own = settings(0, &[port]);

@@ -6,8 +6,8 @@ use millrace_engine::group::{
 };
 use millrace_engine::metadata::group_config::STICKY;
 
-use super::Problem;
 use super::settings::Settings;
+use super::{Notice, Problem, definitions};
 
 const ASSIGNORS: &str = "group.consumer.assignors";
 const PROTOCOLS: &str = "group.coordinator.rebalance.protocols";
@@ -19,6 +19,8 @@ const ASSIGNMENT_INTERVAL: &str = "assignment.interval.ms";
 pub(super) const LOCK_DURATION: &str = "record.lock.duration.ms";
 pub(super) const DELIVERY_LIMIT: &str = "delivery.count.limit";
 pub(super) const RECORD_LOCKS: &str = "partition.max.record.locks";
+const OF_MEMBERS: &[&str] = &[HEARTBEAT_INTERVAL, SESSION_TIMEOUT, ASSIGNMENT_INTERVAL];
+const OF_RECORDS: &[&str] = &[LOCK_DURATION, DELIVERY_LIMIT, RECORD_LOCKS];
 
 /// The kinds of groups that have a single assignor, with its name and its class in [`KAFKA_PACKAGE`].
 const SINGLE_ASSIGNORS: [(&str, &str, &str); 2] = [
@@ -103,14 +105,36 @@ fn has_protocol(s: &Settings, protocol: &str) -> bool {
     s.list(PROTOCOLS).iter().any(|enabled| enabled.eq_ignore_ascii_case(protocol))
 }
 
-/// Rejects what Kafka rejects, and assignors that are plug-ins.
+/// Moves the bounds that are only defaults to the values that are configured for share and streams groups. Release 0.3 starts with these.
+pub(super) fn widen_default_bounds(s: &mut Settings, notices: &mut Vec<Notice>) {
+    let mut pairs = ORDER.map(|(upper, lower)| (lower.to_owned(), upper.to_owned())).to_vec();
+    for (kind, more) in [("share", OF_RECORDS), ("streams", &[][..])] {
+        for end in OF_MEMBERS.iter().chain(more) {
+            let [key, min_key, max_key] = names_with_bounds(kind, end);
+            pairs.extend([(min_key, key.clone()), (key, max_key)]);
+        }
+    }
+    for (lower, upper) in &pairs {
+        let (bound, key) = if lower.contains(".min.") { (lower, upper) } else { (upper, lower) };
+        if s.integer(lower) > s.integer(upper)
+            && !s.is_explicit(bound)
+            && let Some(definition) = definitions::find(bound)
+        {
+            let value = s.value(key).clone();
+            s.set_default(definition.name, value);
+            let message = format!("{bound} gets this value too, because its default excludes it");
+            notices.push(Notice::warning(key.as_str(), message));
+        }
+    }
+}
+
+/// Rejects contradictory values, and assignors that are plug-ins.
 pub(super) fn check(s: &Settings, problems: &mut Vec<Problem>) {
     let mut refuse = |key: &str, message: String| {
         problems.push(Problem::new(key, s.display_text(key), message));
     };
-    let of_records = &[LOCK_DURATION, DELIVERY_LIMIT, RECORD_LOCKS][..];
-    for (kind, more) in [("consumer", &[][..]), ("share", of_records), ("streams", &[])] {
-        for end in [HEARTBEAT_INTERVAL, SESSION_TIMEOUT, ASSIGNMENT_INTERVAL].iter().chain(more) {
+    for (kind, more) in [("consumer", &[][..]), ("share", OF_RECORDS), ("streams", &[])] {
+        for end in OF_MEMBERS.iter().chain(more) {
             let [key, min_key, max_key] = names_with_bounds(kind, end);
             let (min, max) = (s.integer(&min_key), s.integer(&max_key));
             if !(min..=max).contains(&s.integer(&key)) {
@@ -145,5 +169,27 @@ pub(super) fn check(s: &Settings, problems: &mut Vec<Problem>) {
     }
     if !has_protocol(s, "classic") {
         refuse(PROTOCOLS, "it must contain classic".to_owned());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::config::{HostEnvironment, load};
+
+    #[test]
+    fn default_bounds_yield_to_configured_values() {
+        let host = HostEnvironment { cores: 1, host_name: None };
+        for (key, bound, value) in [
+            ("share.partition.max.record.locks", "share.max.partition.max.record.locks", 10_000),
+            ("share.record.lock.duration.ms", "share.min.record.lock.duration.ms", 5000),
+            ("streams.session.timeout.ms", "streams.min.session.timeout.ms", 10_000),
+            ("streams.num.standby.replicas", "streams.max.standby.replicas", 3),
+        ] {
+            let (key, bound) = (format!("group.{key}"), format!("group.{bound}"));
+            let loaded = load(format!("{key}={value}").as_bytes(), &[], &host).unwrap();
+            assert_eq!(loaded.config.settings.integer(&key), value);
+            assert_eq!(loaded.config.settings.integer(&bound), value);
+            assert!(loaded.notices.iter().any(|it| it.key == key));
+        }
     }
 }

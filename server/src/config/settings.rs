@@ -16,7 +16,7 @@ use super::jaas_source::JaasFile;
 use super::login_source::Origin;
 use super::properties::Property;
 use super::suggest::nearest;
-use super::{Notice, Problem, tiering};
+use super::{Notice, Problem, groups, tiering};
 use crate::deprecated::{self, Place};
 
 #[derive(Debug, Clone, PartialEq)]
@@ -84,6 +84,7 @@ pub(super) fn read(properties: &[Property], overrides: &[(String, String)]) -> P
         read.apply_unknown(key, text);
     }
     tiering::enable_by_store(&mut read.settings);
+    groups::widen_default_bounds(&mut read.settings, &mut read.notices);
     read.settings.unify_broker_id();
     read.note_other_modes();
     read

@@ -98,10 +98,11 @@ fn streams_group_settings_outside_their_bounds_are_refused() {
         "min.assignment.interval.ms=1001",
         "max.assignment.interval.ms=999",
         "min.task.offset.interval.ms=60001",
-        "num.standby.replicas=3",
     ] {
         expect_refusal(&format!("streams.{setting}"), &setting.replace('=', ", "));
     }
+    let both = "streams.num.standby.replicas=3\ngroup.streams.max.standby.replicas=2";
+    expect_refusal(both, "num.standby.replicas, 3");
 }
 
 #[test]

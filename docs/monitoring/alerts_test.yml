@@ -23,6 +23,24 @@ tests:
       - alertname: MillraceDown
         eval_time: 6m
 
+  - name: groups that approach their memory limit
+    interval: 1m
+    input_series:
+      - series: millrace_group_memory_bytes{instance="a"}
+        values: 90x10
+      - series: millrace_group_memory_limit_bytes{instance="a"}
+        values: 100x10
+      - series: millrace_group_memory_bytes{instance="b"}
+        values: 90x10
+      - series: millrace_group_memory_limit_bytes{instance="b"}
+        values: 200x10
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 10m
+        exp_samples:
+          - labels: ALERTS{alertname="MillraceGroupMemoryAlmostFull", alertstate="firing", severity="warning", instance="a"}
+            value: 1
+
   - name: a certificate that expires, and a new one that is rejected
     interval: 1m
     input_series:

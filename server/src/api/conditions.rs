@@ -5,6 +5,9 @@ use millrace_engine::shard::call::GetStats;
 
 use super::Broker;
 
+/// The threshold of the alert `MillraceGroupMemoryAlmostFull`.
+const GROUP_MEMORY_PERCENT_MAX: usize = 80;
+
 /// Returns the conditions that only the admin port knows.
 pub(crate) type NodeConditions = Box<dyn Fn() -> Option<Vec<String>>>;
 
@@ -12,16 +15,21 @@ pub(crate) type NodeConditions = Box<dyn Fn() -> Option<Vec<String>>>;
 pub(super) async fn describe<E: Env>(broker: &Broker<E>) -> String {
     let client = &broker.client;
     let calls: Vec<_> = (0..client.shards()).map(|shard| client.call(shard, GetStats)).collect();
-    let (mut failed, mut corrupt, mut lost) = (0, 0, 0);
+    let (mut failed, mut corrupt, mut lost, mut group_bytes) = (0, 0, 0, 0);
     for call in calls {
         let stats = call.await;
         failed += stats.partitions_failed as u64;
         corrupt += stats.corrupt_ranges;
         lost += stats.unrecoverable_tails as u64;
+        group_bytes = stats.group_memory_bytes;
     }
     let counts = [("failed-replicas", failed), ("corrupt-ranges", corrupt), ("lost-tails", lost)];
     let counts = counts.into_iter().filter(|(_, count)| *count > 0);
     let mut lines: Vec<_> = counts.map(|(name, count)| format!("{name}={count}")).collect();
+    let percent = group_bytes * 100 / broker.config.group_memory_bytes().max(1);
+    if percent >= GROUP_MEMORY_PERCENT_MAX {
+        lines.push(format!("group-memory={percent} % used"));
+    }
     let rejected = broker.config.tls.contexts.iter().filter(|(_, context)| context.has_failed());
     lines.extend(rejected.map(|(name, _)| format!("rejected-certificates=listener {name}")));
     lines.extend(broker.node_conditions.get().and_then(|get| get()).unwrap_or_default());

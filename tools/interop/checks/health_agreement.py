@@ -52,6 +52,17 @@ def hung_consumer(context: Context) -> None:
         expect_agreement(context.broker, "beyond the end of a log")
 
 
+@check("health: all views report that the memory for groups is almost used up", **OPTIONS, long=True)
+def group_memory(context: Context) -> None:
+    with watched(context.fresh(SETTINGS | {"millrace.group.memory.bytes": str(1 << 20)})) as broker, Client(broker) as client:
+        client.create("orders")
+        for number in range(2000):
+            client.commit(f"{number:0200}", "orders", 0, 0)
+            if number % 20 == 0 and health_command.findings(health_command.report("health", "--bootstrap-server", broker.bootstrap)):
+                break
+        expect_agreement(broker, "the memory for groups is almost used up", status="warnings")
+
+
 def add_votes(cluster: Cluster, controllers: list[Node]) -> None:
     """Starts a quorum whose only voter is the first controller, and follows the remedy."""
     for node in cluster.nodes:

@@ -77,6 +77,12 @@ fn add(broker: NodeId, line: &str, report: &mut Report) {
             "brokers cannot use their new certificates, and may not start again",
             "correct the file that their logs name (docs/operate/security.md#tls)",
         ),
+        "group-memory" => (
+            Severity::Warning,
+            BROKERS,
+            "the memory for groups is almost used up, and a full broker refuses new groups",
+            "delete unused groups, or raise millrace.group.memory.bytes (docs/use/groups.md#memory)",
+        ),
         "readiness" => return add_problem(broker, detail, report),
         // The broker is of a newer release.
         _ => return add_problem(broker, line, report),

@@ -201,6 +201,14 @@ groups:
           summary: "{{ $labels.consumergroup }} has been rebalancing for 10 minutes"
           description: Members join and leave all the time, or one of them does not respond. The log of the broker names them.
 
+      - alert: MillraceGroupMemoryAlmostFull
+        expr: millrace_group_memory_bytes / millrace_group_memory_limit_bytes > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The groups of {{ $labels.instance }} use {{ $value | humanizePercentage }} of their memory"
+          description: At 100%, the broker refuses new groups. Delete unused groups, or raise millrace.group.memory.bytes.
+
       - alert: KafkaShareGroupBacklog
         # The end of the log may come from another broker. Records that retention has deleted are no backlog.
         expr: >-

@@ -162,8 +162,8 @@ fn tiered_topics_keep_their_records_and_leave_no_objects() {
     use cluster::tiering::situations::Situation::{
         Diverged, FailedUpload, Rebuilt, RemoteRead, TopicDeleted,
     };
-    let (outcome, situations) = cluster::tiering::run(3, false);
-    assert_eq!(outcome.failure, None, "replay: {}", cluster::tiering::replay_arguments(3));
+    let (outcome, situations) = cluster::tiering::run(7, false);
+    assert_eq!(outcome.failure, None, "replay: {}", cluster::tiering::replay_arguments(7));
     for situation in [Diverged, FailedUpload, Rebuilt, RemoteRead, TopicDeleted] {
         assert!(situations.of(situation) > 0, "no {situation:?} in {situations}");
     }

@@ -168,35 +168,51 @@ def acks(context):
 
 @check("confluent-kafka: rebalances when a second member joins and leaves", needs=NEEDS, seconds=90)
 def rebalance(context):
-    create(context, "confluent.rebalance", 4)
+    topic = "confluent.rebalance"
+    create(context, topic, 4)
     first, second = (consumer(context, "confluent-rebalance") for _ in range(2))
-    first.subscribe(["confluent.rebalance"])
+    first.subscribe([topic])
     await_assignment(4, first)
-    second.subscribe(["confluent.rebalance"])
+    # With committed offsets, no ListOffsets request is in flight during a rebalance. librdkafka 2.16 would repeat it 500 ms after
+    # the response, and then go to `auto.offset.reset` whatever has been committed meanwhile. It does that with Kafka, too.
+    exchange(context, topic, range(4), first)
+    second.subscribe([topic])
     await_assignment(2, first, second)
     shared = {p.partition for c in (first, second) for p in c.assignment()}
     expect(shared == {0, 1, 2, 3}, f"together they own {sorted(shared)}")
-    produce(context, "confluent.rebalance", [(n % 4, str(n)) for n in range(400)])
-    got = [int(m.value()) for c in (first, second) for m in read(c, 200)]
-    expect(sorted(got) == list(range(400)), f"together they read {len(set(got))} of 400 records")
-    for member in (first, second):
-        member.commit(asynchronous=False)
+    exchange(context, topic, range(4, 404), first, second)
     second.close()
     await_assignment(4, first)
-    produce(context, "confluent.rebalance", [(n % 4, str(n)) for n in range(400, 440)])
-    got = sorted(int(m.value()) for m in read(first, 40))
+    exchange(context, topic, range(404, 444), first)
     first.close()
-    expect(got == list(range(400, 440)), f"after the second left: {got[:5]}...")
+
+
+def exchange(context, topic, numbers, *members):
+    """Produces the next numbers to 4 partitions. The members must read exactly these, in equal shares, and commit them."""
+    from confluent_kafka import TopicPartition
+
+    def committed():
+        return [each.error or each.offset for each in members[0].committed([TopicPartition(topic, p) for p in range(4)], 30)]
+
+    produce(context, topic, [(n % 4, str(n)) for n in numbers])
+    got = sorted(int(m.value()) for member in members for m in read(member, len(numbers) // len(members)))
+    expect(got == list(numbers), f"with the committed offsets {committed()}, {len(members)} members read {got} instead of {numbers}")
+    # A commit raises an error only if all of its partitions fail.
+    results = [each for member in members for each in member.commit(asynchronous=False)]
+    stored = committed()
+    expect(stored == [numbers.stop // 4] * 4 and not any(each.error for each in results),
+           f"after {numbers}, the commits returned {results}, and the committed offsets are {stored}")
 
 
 def await_assignment(each, *members, seconds=30):
+    """Waits until every member has `each` partitions, which must have no unread records."""
     deadline = time.monotonic() + seconds
     while any(len(member.assignment()) != each for member in members):
         counts = [len(member.assignment()) for member in members]
         expect(time.monotonic() < deadline, f"partitions per member: {counts}, expected {each}")
         for member in members:
-            message = member.poll(0.1)
-            expect(message is None or not message.error(), f"consumer: {message and message.error()}")
+            if (message := member.poll(0.1)) is not None:
+                raise Failed(f"during a rebalance: {message.error() or 'a record'} at {message.partition()}:{message.offset()}")
 
 
 @check("confluent-kafka: cooperative-sticky and static membership", needs=NEEDS, seconds=90)

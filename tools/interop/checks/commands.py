@@ -190,9 +190,17 @@ def inputs(context):
         out, _ = command(context, "consumer-groups", "--list")
         expect(out == "a\\u{1b}[2J\\nb\n", f"a group name is not escaped: {out!r}")
 
+        for regex, verdict in [(r"a\d+", "valid"), ("[a", "invalid: missing closing ]")]:
+            out, _ = command(context, "consumer-groups", "--validate-regex", regex, "--verbose")
+            expect(out == f"The regular expression `{regex}` is {verdict}.\n", f"--validate-regex: {out!r}")
+        run([program(), "consumer-groups", "--validate-regex", "needs-no-broker"])
+        out, _ = command(context, "console-consumer", "--topic", "t", "--partition", 0, "--offset", 5010, "--max-messages", 1,
+                         "--enable-systest-events", "--property", "value.deserializer.deserializer.encoding=utf-8")
+        expect(out == "a\nshutdown_complete\n", f"--enable-systest-events: {out!r}")
+
         for name, *arguments, wanted in [
             ("topics", "--list", "--zookeeper", "localhost:2181", "--zookeeper is not supported"),
-            ("consumer-groups", "--validate-regex", "a", "--validate-regex is not supported"),
+            ("consumer-groups", "--validate-regex", "a", "--list", "cannot be used with"),
             ("console-consumer", "--topic", "t", "--command-property", "security.protocol=SASL_SSL", "GSSAPI is not supported"),
             ("console-consumer", "--topic", "t", "--property", "key.deserializer.deserializer.encoding=UTF-16", "encoding is not supported"),
             ("console-consumer", "--topic", "t", "--formatter", "my.Formatter", "my.Formatter is not supported"),

@@ -10,6 +10,18 @@ const POSIX_CLASSES: [&str; 13] = [
     "Cntrl", "XDigit", "Space",
 ];
 
+/// Java's classes that have another name in the library.
+const JAVA_CLASSES: [(&str, &str); 8] = [
+    ("javaLowerCase", r"\p{Lowercase}"),
+    ("javaUpperCase", r"\p{Uppercase}"),
+    ("javaAlphabetic", r"\p{Alphabetic}"),
+    ("javaDigit", r"\p{Nd}"),
+    ("javaLetter", r"\p{L}"),
+    ("javaLetterOrDigit", r"\p{L}\p{Nd}"),
+    ("javaSpaceChar", r"\p{Z}"),
+    ("InBasicLatin", "[:ascii:]"),
+];
+
 /// An expression that must match a whole name.
 pub(super) struct TopicPattern(Regex);
 
@@ -37,6 +49,13 @@ pub(super) fn topic_list(text: &str) -> Result<TopicPattern, CommandError> {
     whole_name(text.trim_ascii().replace(',', "|").replace(' ', "").trim_matches(['"', '\'']))
 }
 
+fn class_members(name: &str) -> Option<String> {
+    if POSIX_CLASSES.contains(&name) {
+        return Some(format!("[:{}:]", name.to_ascii_lowercase()));
+    }
+    JAVA_CLASSES.iter().find(|(known, _)| *known == name).map(|(_, members)| (*members).to_owned())
+}
+
 /// Replaces the escapes that the library lacks, or to which it gives another meaning.
 fn translate(pattern: &str) -> String {
     let (mut result, mut rest) = (String::new(), pattern);
@@ -46,15 +65,15 @@ fn translate(pattern: &str) -> String {
         let letter = chars.next();
         rest = chars.as_str();
         let class = rest.strip_prefix('{').and_then(|it| it.split_once('}'));
-        match (letter, class.filter(|(name, _)| POSIX_CLASSES.contains(name))) {
+        match (letter, class.and_then(|(name, after)| Some((class_members(name)?, after)))) {
             (Some('Q'), _) => {
                 let (quoted, after) = rest.split_once(r"\E").unwrap_or((rest, ""));
                 result.extend(quoted.chars().map(|c| format!(r"\x{{{:x}}}", u32::from(c))));
                 rest = after;
             }
-            (Some(letter @ ('p' | 'P')), Some((name, after))) => {
-                let start = if letter == 'p' { "[[:" } else { "[^[:" };
-                result.extend([start, &name.to_ascii_lowercase(), ":]]"]);
+            (Some(letter @ ('p' | 'P')), Some((members, after))) => {
+                let start = if letter == 'p' { "[" } else { "[^" };
+                result.extend([start, &members, "]"]);
                 rest = after;
             }
             // In `[\w-.]`, the hyphen forms no range.
@@ -88,6 +107,7 @@ mod tests {
             (r"\<\h\>", "<\t>", "<a>"),
             ("\t'(?i)a, b'\r", "B", "ab"),
             (r"[\w-.]+\d-", "a-b.1-", "a/1-"),
+            (r"\p{javaLowerCase}\P{javaLetterOrDigit}\p{InBasicLatin}", "a-b", "a1b"),
             ("a,", "a", "b"),
             ("", "", "a"),
         ] {

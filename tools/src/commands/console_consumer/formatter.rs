@@ -118,7 +118,15 @@ impl Formatter {
         let is_encoding = |key: &str| {
             key.ends_with(".deserializer.encoding") && key.matches("deserializer").count() == 2
         };
-        skip_remaining(properties, is_encoding).map(|()| formatter)
+        let encodings: Vec<_> =
+            properties.remaining().filter(|key| is_encoding(key)).map(str::to_owned).collect();
+        for key in encodings {
+            let name = properties.take_name(&key).unwrap_or_default();
+            if !name.replace('-', "").eq_ignore_ascii_case("utf8") {
+                return Err(SettingError(format!("{key} is not supported, except for UTF-8")));
+            }
+        }
+        skip_remaining(properties, |_| false).map(|()| formatter)
     }
 
     pub(super) fn format(

@@ -40,6 +40,9 @@ pub(super) struct PrintArgs {
     /// Like --key-deserializer.
     #[arg(long, value_name = "CLASS")]
     value_deserializer: Option<String>,
+    /// Print shutdown_complete at the end, for Kafka's system tests.
+    #[arg(long)]
+    enable_systest_events: bool,
 }
 
 /// Why the consumer has ended before its limit or a signal.
@@ -63,6 +66,7 @@ pub(super) struct Printer<'p, 'o> {
     count_max: u64,
     timeout: Option<Duration>,
     last_record_at: Instant,
+    reports_shutdown: bool,
 }
 
 impl<'p, 'o> Printer<'p, 'o> {
@@ -87,6 +91,7 @@ impl<'p, 'o> Printer<'p, 'o> {
             count_max: limit(args.max_messages).unwrap_or(u64::MAX),
             timeout: limit(args.timeout_ms).map(Duration::from_millis),
             last_record_at: now(),
+            reports_shutdown: args.enable_systest_events,
         })
     }
 
@@ -165,6 +170,9 @@ impl<'p, 'o> Printer<'p, 'o> {
         }
         close();
         print_error(&format!("Processed a total of {} messages", self.count));
+        if self.reports_shutdown {
+            self.out.line("shutdown_complete")?;
+        }
         match result {
             Err(Interruption::Undecodable(_)) => Ok(ExitCode::FAILURE),
             Err(Interruption::Output(error)) => Err(error.into()),

@@ -53,7 +53,7 @@ pub(in crate::commands) struct CommonArgs {
     #[arg(long, num_args = 0..=1, default_missing_value = "", conflicts_with_all = ["delete", "reset_offsets", "delete_offsets"])]
     state: Option<String>,
     /// Describe more details, such as epochs.
-    #[arg(long, conflicts_with_all = ["list", "delete", "reset_offsets", "delete_offsets"])]
+    #[arg(long)]
     verbose: bool,
     /// How long to retry a request.
     #[arg(long, value_name = "MS")]

@@ -13,6 +13,7 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use clap::Args;
+use clap::builder::ArgPredicate;
 use millrace_admin::groups::GroupKind;
 use millrace_admin::groups::consumer::describe_group;
 use millrace_client::cluster::Cluster;
@@ -20,6 +21,7 @@ use millrace_client::partition::NamedPartition;
 use millrace_client::request_error::RequestError;
 use millrace_engine::codec::Str;
 use millrace_engine::text::escape::escape;
+use millrace_engine::text::pattern::NamePattern;
 
 use self::args::{Action, CommonArgs};
 use super::error::{CommandError, exception, invalid};
@@ -30,6 +32,10 @@ const TYPE: &str = "consumer";
 
 #[derive(Args)]
 #[command(mut_arg("delete_offsets", |flag| flag.requires("topic")))]
+#[command(mut_group("action", |group| group.arg("validate_regex")))]
+#[command(mut_arg("bootstrap_server", |flag| {
+    flag.required(false).required_unless_present("validate_regex").default_value_if("validate_regex", ArgPredicate::IsPresent, "")
+}))]
 pub(super) struct GroupsArgs {
     #[command(flatten)]
     common: CommonArgs,
@@ -43,10 +49,23 @@ pub(super) struct GroupsArgs {
     #[arg(long = "type", value_name = "TYPE", num_args = 0..=1, default_missing_value = "")]
     #[arg(conflicts_with_all = ["describe", "delete", "reset_offsets", "delete_offsets"])]
     kind: Option<String>,
+    /// Check a regular expression for a subscription, in the syntax of RE2/J. Needs no broker.
+    #[arg(long, value_name = "REGEX")]
+    validate_regex: Option<String>,
 }
 
 impl GroupsArgs {
     pub(super) fn run(&self, out: &mut Output<'_>) -> Result<ExitCode, CommandError> {
+        if let Some(regex) = &self.validate_regex {
+            let subject = format!("The regular expression `{regex}`");
+            let compiled = NamePattern::compile(regex);
+            out.set("valid", compiled.is_ok());
+            match compiled {
+                Ok(_) => out.line(format!("{subject} is valid."))?,
+                Err(error) => out.error(format!("{subject} is invalid: {error}."))?,
+            }
+            return Ok(ExitCode::SUCCESS);
+        }
         match self.execute(&mut self.common.connect()?, out) {
             // Kafka's tool exits with 0 unless the command line is wrong.
             Err(CommandError::Request(error)) => {

@@ -1,10 +1,12 @@
 //! Where new replicas go after an operator has cordoned or chosen log directories.
 
+use bytes::Bytes;
 use millrace::protocol::messages::{
     self as m, alter_configs, alter_partition_reassignments as reassignments,
     alter_replica_log_dirs, create_partitions, incremental_alter_configs,
 };
 use millrace_engine::metadata::controller::call::ConfigOp;
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::broker::{Broker, Client, unused_port, wait_until};
 use crate::controllers::{create_topic, settings, texts};
@@ -56,7 +58,7 @@ fn reassign(client: &mut Client) -> i16 {
     client.call(&request, 0).responses[0].partitions[0].error_code
 }
 
-fn change_cordons(client: &mut Client, op: ConfigOp, paths: &str) {
+fn cordon_request(op: ConfigOp, paths: &str) -> m::IncrementalAlterConfigsRequest {
     let configs = vec![incremental_alter_configs::IncrementalAlterConfigsRequestConfig {
         name: CORDONED.into(),
         config_operation: op as i8,
@@ -67,8 +69,11 @@ fn change_cordons(client: &mut Client, op: ConfigOp, paths: &str) {
         resource_name: "0".into(),
         configs,
     }];
-    let response =
-        client.call(&m::IncrementalAlterConfigsRequest { resources, validate_only: false }, 1);
+    m::IncrementalAlterConfigsRequest { resources, validate_only: false }
+}
+
+fn change_cordons(client: &mut Client, op: ConfigOp, paths: &str) {
+    let response = client.call(&cordon_request(op, paths), 1);
     assert_eq!(response.responses[0].error_code, 0, "{op:?} {paths}: {response:?}");
 }
 
@@ -148,4 +153,34 @@ fn log_directory_can_be_chosen_before_its_partition_exists() {
         assert_eq!(create(client, "t"), 0);
         assert!(count_in(client, &chosen, "t", 3) < 3, "a choice applies only once");
     }
+}
+
+#[test]
+fn cordon_applies_to_a_topic_in_the_same_update_of_the_metadata() {
+    let port = unused_port();
+    let (common, voters) =
+        (settings(0, &[port]), format!("controller.quorum.voters=1@127.0.0.1:{port}"));
+    let common = [texts(&common), vec![voters.as_str()]].concat();
+    let own = ["node.id=1", "process.roles=controller", &format!("listeners=C://127.0.0.1:{port}")];
+    let _controller = Broker::spawn("placement-controller", &[&common, &own[..]].concat());
+    let cordoned = concat!(env!("CARGO_TARGET_TMPDIR"), "/placement-late/a");
+    let dirs = format!("log.dirs={cordoned},{}/placement-late/b", env!("CARGO_TARGET_TMPDIR"));
+    let own =
+        ["process.roles=broker", "listeners=PLAINTEXT://127.0.0.1:0", "millrace.shards=2", &dirs];
+    let broker = Broker::start("placement-late", &[&common, &own[..]].concat());
+    let signal = |signal| kill_process(Pid::from_child(&broker.process), signal).unwrap();
+
+    signal(Signal::STOP);
+    let client = &mut Client::connect(port);
+    // This answers the fetch that waits, so the next one gets all that follows.
+    assert_eq!(create(client, "before"), 0);
+    // Controllers accept a cordon only in a forwarded request.
+    let envelope = m::EnvelopeRequest {
+        request_data: client.frame(&cordon_request(ConfigOp::Set, cordoned), 1).1.slice(4..),
+        request_principal: Some(Bytes::from_static(b"\0\0\x05User\x02a\0\0")),
+        client_host_address: Bytes::from_static(&[127, 0, 0, 1]),
+    };
+    assert_eq!([client.call(&envelope, 0).error_code, create(client, "t")], [0, 0]);
+    signal(Signal::CONT);
+    assert_eq!(count_in(&mut broker.connect(), cordoned, "t", 3), 0);
 }

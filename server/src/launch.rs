@@ -7,6 +7,7 @@ mod engine_settings;
 mod listeners;
 mod log_dir_location;
 mod log_fields;
+mod neighbours;
 mod node;
 mod open_files;
 mod promotion;
@@ -24,6 +25,7 @@ mod zookeeper;
 
 use std::io::{self, IsTerminal, Write};
 use std::mem::ManuallyDrop;
+use std::os::unix::net::UnixDatagram;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -234,6 +236,7 @@ struct Resources {
     addresses: Addresses,
     controller_addresses: Addresses,
     port_reservations: Vec<socket2::Socket>,
+    announcements: Vec<UnixDatagram>,
     admin_port: Option<AdminListener>,
     termination: TerminationSignals,
 }
@@ -251,8 +254,10 @@ impl Resources {
         let io = BackendChoice::new(engine_settings::forced_backend(config), rings)
             .map_err(engine_error)?;
         zookeeper::check(config).map_err(engine_error)?;
+        zookeeper::warn_if_alone(config);
         log_dir_location::check_metadata_log(config)?;
         let locks = ManuallyDrop::new(log_dir_location::lock(config).map_err(engine_error)?);
+        let announcements = neighbours::announce(config);
         let (addresses, mut port_reservations) = reserve_addresses(&config.listeners)?;
         let of_controller = config.controller.as_ref().map_or(&[][..], |it| &it.listeners);
         let (controller_addresses, reservations) = reserve_addresses(of_controller)?;
@@ -264,6 +269,7 @@ impl Resources {
             addresses,
             controller_addresses,
             port_reservations,
+            announcements,
             admin_port: AdminListener::open(config.admin.as_ref())?,
             termination,
         })

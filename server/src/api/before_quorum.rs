@@ -8,9 +8,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use millrace_engine::codec::Reader;
 use millrace_engine::io::Env;
 
+use super::api_error::ApiError;
 use super::describe_cluster::{CONTROLLERS, check_endpoint_type, error_response};
 use super::{Broker, RequestContext, RequestError, ResponseFuture, decode_body, respond};
 use crate::cluster::connection::NodeConnection;
+use crate::config::container::APACHE_CLUSTER_ID;
+use crate::config::controller::identifies_clients;
 use crate::protocol::messages::{
     DescribeClusterRequest, DescribeClusterResponse, FetchRequest, FetchResponse,
 };
@@ -28,6 +31,8 @@ pub(super) const SERVED: &[ApiKey] = &[
 const CLIENT_ID: &str = "millrace-quorum-trial";
 const UNREACHABLE: &str = "no broker can join, because this node cannot use its own controller listener: correct its address in \
                            controller.quorum.voters and advertised.listeners, or its credentials, and restart it";
+const NEEDS_ID: &str = "a broker without a login can join a single node with topics only if it has the cluster id: give it that with \
+                        storage format, millrace.cluster.id or CLUSTER_ID";
 
 /// Starts to process a request, and sets `join_request` if it is that of a broker that may join.
 pub(super) fn dispatch<E: Env>(
@@ -109,6 +114,16 @@ fn refusal<E: Env>(
     }
 }
 
+/// Whether a broker that lacks the cluster id may have reached this node by mistake, and would change a node that is in use. Kafka's
+/// brokers always need the id, which Apache's image has a default for. This is no protection against intent: any client can read the id.
+fn may_be_stray<E: Env>(broker: &Broker<E>, context: &RequestContext) -> bool {
+    let mut listeners = broker.config.controller.iter().flat_map(|it| &it.listeners);
+    context.header.client_id.as_deref() != Some(CLIENT_ID)
+        && !listeners.all(|it| identifies_clients(&broker.config, it))
+        && !broker.image().topics.is_empty()
+        && !broker.is_of_cluster(APACHE_CLUSTER_ID)
+}
+
 /// Tells a new broker the cluster id.
 fn describe<E: Env>(
     broker: &Broker<E>,
@@ -117,6 +132,10 @@ fn describe<E: Env>(
 ) -> DescribeClusterResponse {
     if !broker.may_act_as_broker(&context.peer) {
         return error_response(ErrorCode::ClusterAuthorizationFailed.into());
+    }
+    if may_be_stray(broker, context) {
+        tracing::warn!(client = %context, cluster_id = broker.cluster_id.as_str(), "{NEEDS_ID}");
+        return error_response(ApiError::with_message(ErrorCode::InconsistentClusterId, NEEDS_ID));
     }
     check_endpoint_type(request, CONTROLLERS).unwrap_or_else(|| DescribeClusterResponse {
         endpoint_type: CONTROLLERS,

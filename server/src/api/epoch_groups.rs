@@ -15,6 +15,7 @@ use super::api_error::{ApiError, shortened};
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
 use crate::config::BrokerConfig;
+use crate::config::share::needs_plug_in;
 use crate::error_mapping::ToErrorCode;
 use crate::fanout;
 use crate::protocol::ErrorCode;
@@ -34,23 +35,33 @@ pub(super) struct GroupProtocol {
     name: &'static str,
     pub(super) feature: &'static str,
     is_configured: fn(&BrokerConfig) -> bool,
+    /// What to do if it is not configured.
+    remedy: &'static str,
 }
+
+const ADD_PROTOCOL: &str = "add it to group.coordinator.rebalance.protocols";
 
 pub(super) const CONSUMER: GroupProtocol = GroupProtocol {
     name: "consumer",
     feature: GROUP_VERSION,
     is_configured: |config| config.consumer_groups.is_enabled,
+    remedy: ADD_PROTOCOL,
 };
 
 pub(super) const STREAMS: GroupProtocol = GroupProtocol {
     name: "streams",
     feature: STREAMS_VERSION,
     is_configured: |config| config.streams_groups.is_enabled,
+    remedy: ADD_PROTOCOL,
 };
 
-/// As in Kafka, only the feature enables it.
-pub(super) const SHARE: GroupProtocol =
-    GroupProtocol { name: "share", feature: SHARE_VERSION, is_configured: |_| true };
+/// As in Kafka, `group.coordinator.rebalance.protocols` need not list it.
+pub(super) const SHARE: GroupProtocol = GroupProtocol {
+    name: "share",
+    feature: SHARE_VERSION,
+    is_configured: |config| !needs_plug_in(&config.settings),
+    remedy: "remove group.share.persister.class.name and group.share.dlq.manager.class.name",
+};
 
 impl GroupProtocol {
     /// Checks that the cluster and this broker have it enabled.
@@ -58,7 +69,7 @@ impl GroupProtocol {
         let remedy = if broker.image().features.level(self.feature) < 1 {
             format!("raise {} to 1 with kafka-features", self.feature)
         } else if !(self.is_configured)(&broker.config) {
-            "add it to group.coordinator.rebalance.protocols".to_owned()
+            self.remedy.to_owned()
         } else {
             return Ok(());
         };

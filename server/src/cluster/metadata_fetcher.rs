@@ -222,6 +222,11 @@ impl<E: Env> State<E> {
         let request = DescribeClusterRequest { endpoint_type: CONTROLLERS, ..Default::default() };
         let response = connection.call(&request, self.config.request_timeout_ms).await;
         let response = response.map_err(|error| quorum_error(&error))?;
+        if response.error_code == ErrorCode::InconsistentClusterId.code() {
+            let (node, reason) =
+                (connection.node(), response.error_message.as_deref().unwrap_or_default());
+            return Err(QuorumError::Refused(format!("controller {node} refuses: {reason:?}")));
+        }
         check_error(&connection, response.error_code, "")?;
         Ok(response.cluster_id.to_string())
     }

@@ -26,7 +26,7 @@ const MOUNTED_FILES: [&str; 2] =
     ["mnt/shared/config/server.properties", "opt/kafka/config/server.properties"];
 const SECRETS: &str = "etc/kafka/secrets";
 /// Apache's image uses this id without `CLUSTER_ID`, and then refuses log directories that have another one.
-const APACHE_CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
+pub(crate) const APACHE_CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
 
 /// What a container is started with.
 #[derive(Clone)]

@@ -61,11 +61,23 @@ pub(crate) fn may_become_quorum(config: &BrokerConfig) -> bool {
         && [VOTERS, BOOTSTRAP].iter().any(|key| !s.list(key).is_empty())
 }
 
+/// Whether the address under which other nodes know the controller works only on this machine.
+pub(crate) fn is_only_local(config: &BrokerConfig) -> bool {
+    config.controller.as_ref().is_some_and(|own| {
+        let advertised = own.listeners.first().and_then(|it| it.advertised.as_ref());
+        own.voters.first().map(|(_, at)| at).or(advertised).is_some_and(Endpoint::is_loopback)
+    })
+}
+
+/// Whether the listener needs a login or a certificate.
+pub(crate) fn identifies_clients(config: &BrokerConfig, listener: &Listener) -> bool {
+    listener.protocol.has_sasl()
+        || tls::requires_certificate(&config.settings, &listener.name, listener.protocol)
+}
+
 /// Whether a listener of the controller admits anonymous clients that those of the broker keep out, by a login or by their addresses.
 pub(crate) fn widens_access(config: &BrokerConfig) -> bool {
-    let authenticates = |it: &Listener| {
-        it.protocol.has_sasl() || tls::requires_certificate(&config.settings, &it.name, it.protocol)
-    };
+    let authenticates = |it: &Listener| identifies_clients(config, it);
     let is_reachable_anyway = |at: &Endpoint| {
         let mut others = config.listeners.iter().map(|it| &it.bind);
         at.is_loopback() || others.any(|other| other.is_wildcard() || other.host == at.host)

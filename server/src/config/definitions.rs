@@ -211,6 +211,8 @@ const PURGATORY: &str = "completed requests leave the purgatory immediately";
 const QUORUM: &str = "the embedded controller needs no quorum protocol";
 const SHARE_STATE_CODEC: &str = "the state of share groups is stored uncompressed";
 const PLUG_IN: &str = "millrace loads no Java classes";
+const SHARE_PLUG_IN: &str =
+    "it loads no Java classes, so it refuses share groups until you remove the setting";
 const WARM_UP: &str = "as in Kafka, no warm-up tasks are assigned";
 const TELEMETRY: &str = "client metrics (KIP-714) are not implemented";
 const TESTS: &str = "the setting exists for Kafka's tests";

@@ -5,6 +5,7 @@ use millrace_engine::group::{
     ConsumerGroupConfig, MemberTiming, MigrationPolicy, StreamsGroupConfig,
 };
 use millrace_engine::metadata::group_config::STICKY;
+use millrace_engine::topic_config::value::ConfigValue;
 
 use super::settings::Settings;
 use super::{Notice, Problem, definitions};
@@ -105,8 +106,10 @@ fn has_protocol(s: &Settings, protocol: &str) -> bool {
     s.list(PROTOCOLS).iter().any(|enabled| enabled.eq_ignore_ascii_case(protocol))
 }
 
-/// Moves the bounds that are only defaults to the values that are configured for share and streams groups. Release 0.3 starts with these.
-pub(super) fn widen_default_bounds(s: &mut Settings, notices: &mut Vec<Notice>) {
+/// Resolves contradictions and plug-ins in the settings of share and streams groups, with warnings. Release 0.3 starts with these.
+///
+/// A default yields to a configured value. If both are configured, the bound yields.
+pub(super) fn reconcile(s: &mut Settings, notices: &mut Vec<Notice>) {
     let mut pairs = ORDER.map(|(upper, lower)| (lower.to_owned(), upper.to_owned())).to_vec();
     for (kind, more) in [("share", OF_RECORDS), ("streams", &[][..])] {
         for end in OF_MEMBERS.iter().chain(more) {
@@ -114,58 +117,78 @@ pub(super) fn widen_default_bounds(s: &mut Settings, notices: &mut Vec<Notice>) 
             pairs.extend([(min_key, key.clone()), (key, max_key)]);
         }
     }
-    for (lower, upper) in &pairs {
-        let (bound, key) = if lower.contains(".min.") { (lower, upper) } else { (upper, lower) };
-        if s.integer(lower) > s.integer(upper)
-            && !s.is_explicit(bound)
-            && let Some(definition) = definitions::find(bound)
-        {
-            let value = s.value(key).clone();
-            s.set_default(definition.name, value);
-            let message = format!("{bound} gets this value too, because its default excludes it");
-            notices.push(Notice::warning(key.as_str(), message));
-        }
-    }
-}
-
-/// Rejects contradictory values, and assignors that are plug-ins.
-pub(super) fn check(s: &Settings, problems: &mut Vec<Problem>) {
-    let mut refuse = |key: &str, message: String| {
-        problems.push(Problem::new(key, s.display_text(key), message));
-    };
-    for (kind, more) in [("consumer", &[][..]), ("share", OF_RECORDS), ("streams", &[])] {
-        for end in OF_MEMBERS.iter().chain(more) {
-            let [key, min_key, max_key] = names_with_bounds(kind, end);
-            let (min, max) = (s.integer(&min_key), s.integer(&max_key));
-            if !(min..=max).contains(&s.integer(&key)) {
-                refuse(&key, format!("it must be between {min_key}, {min}, and {max_key}, {max}"));
+    // The values are final before any bound follows them.
+    for moves_bounds in [false, true] {
+        for (lower, upper) in &pairs {
+            let (bound, key) =
+                if lower.contains(".min.") { (lower, upper) } else { (upper, lower) };
+            let (moved, cause) = if moves_bounds { (bound, key) } else { (key, bound) };
+            if s.integer(lower) > s.integer(upper)
+                && (moves_bounds || (s.is_explicit(bound) && !s.is_explicit(key)))
+            {
+                let value = small(s, cause);
+                notices.extend(adjust(s, moved, value, cause));
             }
         }
-        let [interval_key, timeout_key] =
-            [HEARTBEAT_INTERVAL, SESSION_TIMEOUT].map(|end| name(kind, "", end));
-        let timeout = s.integer(&timeout_key);
-        if s.integer(&interval_key) >= timeout {
-            refuse(&interval_key, format!("it must be less than {timeout_key}, {timeout}"));
+        if !moves_bounds {
+            notices.extend(
+                ["share", "streams"].into_iter().filter_map(|kind| fit_heartbeats(s, kind)),
+            );
         }
-    }
-    for (key, lower_key) in ORDER {
-        let lower = s.integer(lower_key);
-        if s.integer(key) < lower {
-            refuse(key, format!("it must be at least {lower_key}, {lower}"));
-        }
-    }
-    let assignors = s.list(ASSIGNORS);
-    if assignors.is_empty() || assignors.iter().any(|one| Assignor::from_setting(one).is_none()) {
-        let message = "it must list uniform, range or both, because millrace loads no Java classes";
-        refuse(ASSIGNORS, message.to_owned());
     }
     for (kind, assignor, class) in SINGLE_ASSIGNORS {
         let key = name(kind, "", "assignors");
         let is_known =
             |one: &str| one == assignor || one.strip_prefix(KAFKA_PACKAGE) == Some(class);
-        if !matches!(s.list(&key), [one] if is_known(one)) {
-            refuse(&key, format!("it must be {assignor}, because millrace loads no Java classes"));
+        if !matches!(s.list(&key), [one] if is_known(one))
+            && let Some(definition) = definitions::find(&key)
+        {
+            s.set_default(definition.name, definition.default_value());
+            let message = format!(
+                "{kind} groups use {assignor} instead, because millrace loads no Java classes"
+            );
+            notices.push(Notice::warning(&key, message));
         }
+    }
+}
+
+/// Gives members three heartbeats in a session, if they would have none.
+fn fit_heartbeats(s: &mut Settings, kind: &str) -> Option<Notice> {
+    let [interval, timeout] = [HEARTBEAT_INTERVAL, SESSION_TIMEOUT].map(|end| name(kind, "", end));
+    let timeout_ms = Some(small(s, &timeout)).filter(|ms| *ms <= small(s, &interval))?;
+    adjust(s, &interval, (timeout_ms / 3).max(1), &timeout)
+}
+
+/// Changes `key` because of the setting `cause`, and returns the warning.
+fn adjust(s: &mut Settings, key: &str, value: i32, cause: &str) -> Option<Notice> {
+    let message =
+        format!("{key} is {value} instead of {}, which contradicts this setting", s.integer(key));
+    s.set_default(definitions::find(key)?.name, ConfigValue::Int(value));
+    Some(Notice::warning(cause, message))
+}
+
+/// Rejects contradictory values of consumer groups, and assignors that are plug-ins.
+pub(super) fn check(s: &Settings, problems: &mut Vec<Problem>) {
+    let mut refuse = |key: &str, message: String| {
+        problems.push(Problem::new(key, s.display_text(key), message));
+    };
+    for end in OF_MEMBERS {
+        let [key, min_key, max_key] = names_with_bounds("consumer", end);
+        let (min, max) = (s.integer(&min_key), s.integer(&max_key));
+        if !(min..=max).contains(&s.integer(&key)) {
+            refuse(&key, format!("it must be between {min_key}, {min}, and {max_key}, {max}"));
+        }
+    }
+    let [interval_key, timeout_key] =
+        [HEARTBEAT_INTERVAL, SESSION_TIMEOUT].map(|end| name("consumer", "", end));
+    let timeout = s.integer(&timeout_key);
+    if s.integer(&interval_key) >= timeout {
+        refuse(&interval_key, format!("it must be less than {timeout_key}, {timeout}"));
+    }
+    let assignors = s.list(ASSIGNORS);
+    if assignors.is_empty() || assignors.iter().any(|one| Assignor::from_setting(one).is_none()) {
+        let message = "it must list uniform, range or both, because millrace loads no Java classes";
+        refuse(ASSIGNORS, message.to_owned());
     }
     if !has_protocol(s, "classic") {
         refuse(PROTOCOLS, "it must contain classic".to_owned());

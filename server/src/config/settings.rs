@@ -84,7 +84,7 @@ pub(super) fn read(properties: &[Property], overrides: &[(String, String)]) -> P
         read.apply_unknown(key, text);
     }
     tiering::enable_by_store(&mut read.settings);
-    groups::widen_default_bounds(&mut read.settings, &mut read.notices);
+    groups::reconcile(&mut read.settings, &mut read.notices);
     read.settings.unify_broker_id();
     read.note_other_modes();
     read

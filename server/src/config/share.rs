@@ -6,8 +6,12 @@ use millrace_engine::share::config::{Overridable, ShareConfig};
 use millrace_engine::share::coordinator::ShareCoordinatorConfig;
 
 use super::groups::{self, DELIVERY_LIMIT, LOCK_DURATION, RECORD_LOCKS};
-use super::internal_topic;
 use super::settings::Settings;
+use super::{definitions, internal_topic};
+
+/// With other classes than Kafka's, the progress of groups or their dead letters are somewhere else.
+const PLUG_INS: [&str; 2] =
+    ["group.share.persister.class.name", "group.share.dlq.manager.class.name"];
 
 /// Everything about share groups.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,6 +62,12 @@ pub(super) fn read(s: &Settings) -> ShareSettings {
         dead_letter_prefix: prefix.unwrap_or_default().to_owned(),
         creates_dead_letter_topics: s.boolean("errors.deadletterqueue.auto.create.topics.enable"),
     }
+}
+
+/// Whether share groups could skip or drop records, because they rely on a Java class.
+pub(crate) fn needs_plug_in(s: &Settings) -> bool {
+    let configured = PLUG_INS.into_iter().filter(|key| s.is_explicit(key));
+    configured.filter_map(definitions::find).any(|it| s.text(it.name) != it.default)
 }
 
 fn overridable<T>(end: &str, value: impl Fn(&str) -> T) -> Overridable<T> {

@@ -72,7 +72,7 @@ fn reserve_when_free(address: SocketAddr) -> io::Result<Socket> {
 
 /// Binds without `SO_REUSEPORT`, with which the shards would share the address with another broker. Does not listen, because scripts
 /// take an accepted connection as a sign that the broker is ready.
-fn reserve(address: SocketAddr) -> io::Result<Socket> {
+pub(super) fn reserve(address: SocketAddr) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
     socket.set_reuse_address(true)?;
     socket.bind(&address.into())?;

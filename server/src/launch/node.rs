@@ -63,12 +63,13 @@ pub(super) fn serve(
         io,
         addresses,
         controller_addresses,
-        mut port_reservations,
+        port_reservations,
+        announcements: _announcements,
         admin_port,
         termination,
     } = resources;
     io.log();
-    let promotion = Promotion::prepare(cli, config, &mut port_reservations).map(Arc::new);
+    let promotion = Promotion::prepare(cli, config).map(Arc::new);
     let is_promoted = Cell::new(false);
     termination.exit_at_once(false);
     let console_port = admin_port.as_ref().filter(|_| config.console.is_enabled);

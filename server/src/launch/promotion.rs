@@ -6,23 +6,25 @@
 use std::cell::RefCell;
 use std::error::Error;
 use std::io;
+use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use futures_lite::future;
 use millrace_controller::belongs_to_quorum;
 use millrace_engine::boot::METADATA_DIR;
 use millrace_engine::io::Env;
 use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
-use socket2::Socket;
 
-use super::listeners::{Addresses, reserve_free_addresses};
-use super::{certificates, shard_server, token_keys};
+use super::listeners::{Addresses, reserve, reserve_free_addresses};
+use super::neighbours::Need;
+use super::{certificates, token_keys};
 use crate::api::Broker;
 use crate::cli::Cli;
-use crate::config::controller::{QUORUM_ENABLE, may_become_quorum, widens_access};
+use crate::config::controller::{QUORUM_ENABLE, is_only_local, may_become_quorum, widens_access};
 use crate::config::resource_limits::ResourceLimits;
 use crate::config::{BrokerConfig, ConfigErrors, HostEnvironment, LoadedConfig};
 use crate::memory_budget::{FrameBudgets, MemoryBudget};
@@ -31,6 +33,8 @@ use crate::net::listener::Acceptor;
 
 /// The memory for the requests on the controller listener, of which logins are the largest. Bytes.
 const REQUEST_BYTES: usize = 1 << 20;
+/// How often to look at the needs of other nodes. They wait 3 s for a port. Milliseconds.
+const NEIGHBOURS_INTERVAL_MS: u64 = 250;
 
 /// The settings with which a single node runs as a quorum, if it may do that by itself.
 fn overrides(single: &BrokerConfig) -> Option<[String; 2]> {
@@ -82,44 +86,72 @@ fn log_closed(reason: &dyn Error) {
     );
 }
 
+/// Serves a controller listener until another node needs its port, and then leaves the port to that node and its restarts.
+async fn serve_while_free<E: Env>(
+    acceptor: Rc<Acceptor<E>>,
+    (name, address): (String, SocketAddr),
+    awaits_neighbour: bool,
+) -> io::Result<()> {
+    let (env, port) = (acceptor.broker.client.env(), address.port());
+    let announced = async |need: Need| {
+        while !need.is_announced(port) {
+            env.sleep_until(env.now().plus_ms(NEIGHBOURS_INTERVAL_MS)).await;
+        }
+    };
+    let taken = async {
+        announced(Need::Listener).await;
+        Err(io::Error::other("another node on this machine needs the port"))
+    };
+    let serve = async {
+        if awaits_neighbour {
+            tracing::info!(
+                "the controller listener opens when a broker of millrace on this machine asks for port {port}"
+            );
+            announced(Need::Controller).await;
+        }
+        // The socket of a shard would share the address with that of another broker.
+        drop(reserve(address)?);
+        let listener = env.listen(address, acceptor.broker.config.network.backlog).await?;
+        tracing::info!("brokers can join this node at {address}");
+        Rc::clone(&acceptor).accept(&listener, &Rc::from(name)).await;
+        Ok(())
+    };
+    future::or(taken, serve).await
+}
+
 /// The preparations of a single node for the first broker that joins it.
 pub(super) struct Promotion {
     overrides: [String; 2],
     /// The configuration of the controller listeners.
     config: Arc<BrokerConfig>,
     addresses: Addresses,
+    /// Whether the listeners stay closed until a broker on this machine needs them.
+    awaits_neighbour: bool,
     join_request: Arc<AtomicBool>,
     /// The broker changes this setting of the process, which the next program would inherit.
     were_huge_pages_disabled: bool,
 }
 
 impl Promotion {
-    /// Reserves the controller's addresses. The node works without them, so a failure is only logged.
-    pub(super) fn prepare(
-        cli: &Cli,
-        single: &BrokerConfig,
-        ports: &mut Vec<Socket>,
-    ) -> Option<Self> {
-        Self::new(cli, overrides(single)?, ports).inspect_err(|error| log_closed(&**error)).ok()
+    /// Resolves the controller's addresses. The node works without them, so a failure is only logged.
+    pub(super) fn prepare(cli: &Cli, single: &BrokerConfig) -> Option<Self> {
+        Self::new(cli, overrides(single)?).inspect_err(|error| log_closed(&**error)).ok()
     }
 
-    fn new(
-        cli: &Cli,
-        overrides: [String; 2],
-        ports: &mut Vec<Socket>,
-    ) -> Result<Self, Box<dyn Error>> {
+    fn new(cli: &Cli, overrides: [String; 2]) -> Result<Self, Box<dyn Error>> {
         let mut config = quorum_config(cli, &overrides)?;
         let listeners = config.controller.as_ref().map_or(&[][..], |it| &it.listeners);
-        let (addresses, reservations) = reserve_free_addresses(listeners)?;
+        let (addresses, _) = reserve_free_addresses(listeners)?;
         let is_own = |name: &String| addresses.iter().any(|(own, _)| own == name);
         config.tls.contexts.retain(|name, _| is_own(name));
         config.sasl.listeners.retain(|name, _| is_own(name));
         config.console.is_enabled = false;
         config.network.request_bytes_max = REQUEST_BYTES;
         token_keys::open(&config)?;
-        ports.extend(reservations);
         Ok(Self {
             overrides,
+            // A container has ports of its own, and its health check may use this one.
+            awaits_neighbour: !cli.container && is_only_local(&config),
             config: Arc::new(config),
             addresses,
             join_request: Arc::default(),
@@ -128,7 +160,7 @@ impl Promotion {
     }
 
     /// Opens the controller listeners beside those of `clients`, whose limits of connections they share.
-    pub(super) async fn listen<E: Env>(&self, clients: &Acceptor<E>) {
+    pub(super) fn listen<E: Env>(&self, clients: &Acceptor<E>) {
         let Broker { client, cluster_id, .. } = &*clients.broker;
         let config = Arc::clone(&self.config);
         let mut broker = Broker::new(client.clone(), config, cluster_id, Counters::new(0));
@@ -143,8 +175,13 @@ impl Promotion {
         });
         token_keys::watch(&acceptor.broker);
         certificates::watch(&acceptor.broker);
-        if let Err(error) = shard_server::listen(&acceptor, &self.addresses).await {
-            log_closed(&error);
+        for listener in self.addresses.iter().cloned() {
+            let serve = serve_while_free(Rc::clone(&acceptor), listener, self.awaits_neighbour);
+            client.env().spawn(async move {
+                if let Err(error) = serve.await {
+                    log_closed(&error);
+                }
+            });
         }
     }
 

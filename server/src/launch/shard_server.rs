@@ -155,7 +155,7 @@ impl ServerTemplate {
         if result.is_ok() && acceptor.broker.client.shard() == 0 {
             startup_topics::create(&acceptor.broker).await;
             if let Some(promotion) = &self.promotion {
-                promotion.listen(&acceptor).await;
+                promotion.listen(&acceptor);
             }
         }
         if result.is_ok() {

@@ -37,15 +37,17 @@ pub(super) fn check(config: &BrokerConfig) -> Result<(), ZooKeeperError> {
     if let Some(dir) = config.log_dirs.iter().find(|dir| has_zookeeper_format(dir)) {
         return Err(ZooKeeperError::Data(dir.clone()));
     }
-    if let Some(sign) = sign_of_cluster(config) {
-        return Err(ZooKeeperError::Cluster(sign));
-    }
+    sign_of_cluster(config).map_or(Ok(()), |sign| Err(ZooKeeperError::Cluster(sign)))
+}
+
+/// The settings of one broker and of its scaled copies can be the same, so every start warns.
+pub(super) fn warn_if_alone(config: &BrokerConfig) {
     if servers(config).is_some() {
         tracing::warn!(
-            "starting a new single node: it shares no data with other brokers that have this zookeeper.connect"
+            "this broker runs alone: if others have the same zookeeper.connect, each has its own topics, and consumers miss the \
+             records of the others; configure a cluster, or remove zookeeper.connect if this is the only broker"
         );
     }
-    Ok(())
 }
 
 /// The engine reports a file that cannot be read or parsed.

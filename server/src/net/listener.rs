@@ -240,7 +240,8 @@ impl<E: Env> Acceptor<E> {
         Ok(())
     }
 
-    async fn accept(self: Rc<Self>, listener: &E::Listener, name: &Rc<str>) {
+    /// Accepts connections until the future is dropped.
+    pub(crate) async fn accept(self: Rc<Self>, listener: &E::Listener, name: &Rc<str>) {
         let env = self.broker.client.env();
         let tls = TlsListener::new(&self.broker.config, name).map(Rc::new);
         let mut is_paused = false;

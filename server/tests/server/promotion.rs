@@ -11,6 +11,9 @@ use crate::controllers::{create_topic, settings, texts, topics, unfenced};
 
 const JOINER: [&str; 3] =
     ["node.id=1", "process.roles=broker", "listeners=PLAINTEXT://127.0.0.1:0"];
+/// With a name that other machines could use, the listener opens at once.
+const REMOTE_VOTER: &str = "controller.quorum.voters=0@node.invalid:9093";
+const OPEN: &str = "brokers can join this node at";
 const PLAIN: &str = "plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required \
                      username=\"a\" password=\"b\" user_a=\"b\";";
 
@@ -59,7 +62,9 @@ fn strangers_leave_a_single_node_as_it_is() {
     let own = settings(0, &[port]);
     let authorizer =
         "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let own = [own, vec![REMOTE_VOTER.to_owned()]].concat();
     let mut node = Broker::start("not-promoted", &texts(&own));
+    node.wait_for_log(OPEN);
     let id = node.connect().call(&DescribeClusterRequest::default(), 2).cluster_id;
     let fetch = |cluster: &str, replica_id, fetch_offset| {
         let partitions = vec![FetchRequestPartition { fetch_offset, ..Default::default() }];
@@ -81,7 +86,7 @@ fn strangers_leave_a_single_node_as_it_is() {
     assert!(client.is_closed() && !node.log().contains("wants to join"));
     node.terminate();
     node.respawn(&[texts(&own), vec![authorizer]].concat());
-    node.wait_for_start();
+    node.wait_for_log(OPEN);
     assert_eq!(fetch(&id, 1, 0), ErrorCode::ClusterAuthorizationFailed);
     assert!(!node.log().contains("wants to join"));
 }
@@ -111,4 +116,49 @@ fn single_node_runs_without_a_controller_listener_that_it_must_not_or_cannot_ope
     }
     let _taken = TcpListener::bind(("127.0.0.1", port)).unwrap();
     Broker::start("closed-controller", &texts(&own)).wait_for_log("stays closed: cannot bind");
+}
+
+#[test]
+fn controller_port_at_a_loopback_address_stays_free_for_other_programs() {
+    let port = unused_port();
+    let node = Broker::start("local-controller", &texts(&settings(0, &[port])));
+    node.wait_for_log("the controller listener opens when");
+    TcpListener::bind(("127.0.0.1", port)).unwrap();
+}
+
+#[test]
+fn single_node_leaves_its_controller_port_to_a_neighbour() {
+    let port = unused_port();
+    let (own, listener) = (settings(0, &[port]), format!("listeners=PLAINTEXT://127.0.0.1:{port}"));
+    let node = Broker::start("yielding", &[texts(&own), vec![REMOTE_VOTER]].concat());
+    node.wait_for_log(OPEN);
+    let neighbour = Broker::start("yielded-to", &[&listener]);
+    node.wait_for_log("another node on this machine needs the port");
+    // A shared port would give some of these connections to the controller listener.
+    assert!((0..20).all(|_| topics(&neighbour).is_empty()) && topics(&node).is_empty());
+}
+
+#[test]
+fn anonymous_broker_needs_the_cluster_id_of_a_node_with_topics() {
+    let own = settings(0, &[unused_port()]);
+    let node = Broker::start("in-use", &texts(&own));
+    assert_eq!(node.connect().call(&create_topic("t", 1), 7).topics[0].error_code, 0);
+    let stray = [texts(&own), JOINER.to_vec()].concat();
+    let mut joiner = Broker::spawn("in-use-joiner", &stray);
+    joiner.wait_for_log("only if it has the cluster id");
+    assert!(!joiner.process.wait().unwrap().success() && !node.log().contains("wants to join"));
+    let id = node.connect().call(&DescribeClusterRequest::default(), 2).cluster_id;
+    let id = format!("millrace.cluster.id={}", id.as_str());
+    joiner.respawn(&[stray, vec![id.as_str()]].concat());
+    joiner.wait_for_start();
+    wait_until(|| unfenced(&joiner) == [0, 1]);
+}
+
+#[test]
+fn broker_for_zookeeper_warns_at_every_start_that_it_is_alone() {
+    let settings = ["zookeeper.connect=localhost:2181"];
+    let mut node = Broker::start("alone", &settings);
+    node.terminate();
+    node.respawn(&settings);
+    node.wait_for_log("this broker runs alone");
 }

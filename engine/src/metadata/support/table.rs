@@ -163,9 +163,10 @@ const BROKER_SETTINGS: &[Row] = &[
     (&["remote.log.*.manager.class.name", "rsm.config.*", "rlmm.config.*"],
         HonouredOrRefused("With another plugin than Aiven's and Kafka's topic for the metadata, or with a value that it cannot honour, \
                            the broker has no store, and so refuses tiered topics.")),
-    (&["group.*.assignors"], HonouredOrRefused("The broker does not start with an assignor that is not Kafka's.")),
+    (&["group.*.assignors"],
+        HonouredOrRefused("A plug-in for consumer groups stops the start. Other groups get the default, with a warning.")),
     (&["group.share.persister.class.name", "group.share.dlq.manager.class.name"],
-        Refused("The broker does not start with another class than Kafka's default.")),
+        Refused("With another class than Kafka's default, the broker warns, and refuses share groups.")),
     (&["group.streams.topology.description.plugin.class"], Reported("The broker stores no descriptions of topologies.")),
     (&["create.topic.policy.class.name", "alter.config.policy.class.name"],
         Refused("A single node or a controller does not start. Kafka's controllers apply the policies for millrace's brokers too.")),

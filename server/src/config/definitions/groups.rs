@@ -98,7 +98,7 @@ definitions! {
     "group.streams.assignor.offload.enable" Boolean "true" [Any] Medium ignored THREADS internal
         "Whether background threads compute the assignments of streams groups.";
     "group.streams.assignors" List "sticky" [Any] Medium supported internal
-        "The assignor of streams groups. It must be `sticky`.";
+        "The assignor of streams groups. `sticky` replaces any other, with a warning.";
     "group.streams.max.warmup.replicas" Int "20" [AtLeast(0)] Medium ignored WARM_UP internal
         "Maximum number of warm-up tasks that a group can be configured with.";
     "group.streams.min.task.offset.interval.ms" Int "15000" [AtLeast(1)] Medium supported internal

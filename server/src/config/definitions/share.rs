@@ -6,7 +6,7 @@ definitions! {
     "group.share.assignment.interval.ms" Int "1000" [AtLeast(0)] Medium supported
         "How often a share group's assignment may change.";
     "group.share.assignors" List "simple" [Any] Medium supported
-        "The assignor of share groups. It must be `simple`.";
+        "The assignor of share groups. `simple` replaces any other, with a warning.";
     "group.share.delivery.count.limit" Int "5" [Between(2, 10)] Medium supported
         "Maximum number of times that a record is delivered.";
     "group.share.heartbeat.interval.ms" Int "5000" [AtLeast(1)] Medium supported
@@ -43,7 +43,7 @@ definitions! {
         "Minimum session timeout that a share group can configure.";
     "group.share.partition.max.record.locks" Int "2000" [Between(100, 10_000)] Medium supported
         "How far beyond its oldest unfinished record a share group gets records of a partition.";
-    "group.share.persister.class.name" String "org.apache.kafka.server.share.persister.DefaultStatePersister" [Any] Medium refused PLUG_IN internal
+    "group.share.persister.class.name" String "org.apache.kafka.server.share.persister.DefaultStatePersister" [Any] Medium unsupported SHARE_PLUG_IN internal
         "The Java class that keeps the state of share groups.";
     "group.share.record.lock.duration.ms" Int "30000" [Between(1000, 3_600_000)] Medium supported
         "How long a fetched record stays locked.";
@@ -81,6 +81,6 @@ definitions! {
         "How the names of dead-letter queues begin.";
     "group.share.assignor.offload.enable" Boolean "true" [Any] Medium ignored THREADS internal
         "Whether background threads compute the assignments of share groups.";
-    "group.share.dlq.manager.class.name" String "org.apache.kafka.server.share.dlq.DefaultShareGroupDLQManager" [Any] Medium refused PLUG_IN internal
+    "group.share.dlq.manager.class.name" String "org.apache.kafka.server.share.dlq.DefaultShareGroupDLQManager" [Any] Medium unsupported SHARE_PLUG_IN internal
         "The Java class that writes to dead-letter queues.";
 }

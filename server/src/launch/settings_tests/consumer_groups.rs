@@ -84,7 +84,7 @@ fn consumer_groups_follow_the_broker_settings() {
 }
 
 /// `setting` lacks the prefix `group.`.
-pub(super) fn expect_refusal(setting: &str, message: &str) {
+fn expect_refusal(setting: &str, message: &str) {
     let host = HostEnvironment { cores: 1, host_name: None };
     let properties = format!("log.dirs=/data\ngroup.{setting}");
     let errors = load(properties.as_bytes(), &[], &host).err().unwrap().to_string();

@@ -2,10 +2,10 @@
 
 use millrace_engine::metadata::controller::topic_name::SHARE_GROUP_STATE;
 
-use super::consumer_groups::expect_refusal;
 use super::share_member::{ACCEPT, Member, RELEASE, join};
 use super::{GROUP, TOPIC, batch, code, with_broker};
 use crate::admin::queue::take_inventory;
+use crate::config::{HostEnvironment, Level, load};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages as m;
 
@@ -120,27 +120,59 @@ fn share_state_is_pruned_up_to_snapshots_as_configured() {
     }
 }
 
+/// Checks that the settings of a kind of groups lead to a value, of which a warning tells.
+pub(super) fn expect_adjustment(kind: &str, settings: &str, expected: &str) {
+    let (prefix, host) = (format!("group.{kind}"), HostEnvironment { cores: 1, host_name: None });
+    let loaded = load(properties(&prefix, settings).as_bytes(), &[], &host).unwrap();
+    let expected = properties(&prefix, expected);
+    let (key, value) = expected.split_once('=').unwrap();
+    assert_eq!(loaded.config.settings.value(key).text().unwrap(), value, "{settings}");
+    let warnings = loaded.notices.iter().filter(|it| it.level == Level::Warning);
+    assert!(warnings.map(ToString::to_string).any(|it| it.contains(key) && it.contains(value)));
+}
+
 #[test]
-fn share_group_settings_outside_their_bounds_are_refused() {
-    for (setting, default) in [
-        ("min.heartbeat.interval.ms=5001", ""),
-        ("max.heartbeat.interval.ms=4999", ""),
-        ("min.session.timeout.ms=45001", ""),
-        ("max.session.timeout.ms=44999", ""),
-        ("min.assignment.interval.ms=1001", ""),
-        ("max.assignment.interval.ms=999", ""),
-        ("min.record.lock.duration.ms=20000", "group.share.record.lock.duration.ms=19999"),
-        ("max.record.lock.duration.ms=30000", "group.share.record.lock.duration.ms=30001"),
-        ("min.delivery.count.limit=4", "group.share.delivery.count.limit=3"),
-        ("max.delivery.count.limit=5", "group.share.delivery.count.limit=6"),
-        ("min.partition.max.record.locks=200", "group.share.partition.max.record.locks=199"),
-        ("max.partition.max.record.locks=2000", "group.share.partition.max.record.locks=2001"),
-        ("max.size=300", "group.share.max.share.sessions=299"),
+fn contradictory_share_group_settings_are_reconciled() {
+    for bound in [
+        "min.heartbeat.interval.ms=5001",
+        "max.heartbeat.interval.ms=4999",
+        "min.session.timeout.ms=45001",
+        "max.session.timeout.ms=44999",
+        "min.assignment.interval.ms=1001",
+        "max.assignment.interval.ms=999",
     ] {
-        expect_refusal(&format!("share.{setting}\n{default}"), &setting.replace('=', ", "));
+        expect_adjustment("share", bound, &bound[4..]);
     }
-    for setting in ["assignors", "persister.class.name", "dlq.manager.class.name"] {
-        expect_refusal(&format!("share.{setting}=com.example.PlugIn"), "no Java classes");
+    for (bound, setting) in [
+        ("min.record.lock.duration.ms=20000", "record.lock.duration.ms=19999"),
+        ("max.record.lock.duration.ms=30000", "record.lock.duration.ms=30001"),
+        ("min.delivery.count.limit=4", "delivery.count.limit=3"),
+        ("max.delivery.count.limit=5", "delivery.count.limit=6"),
+        ("min.partition.max.record.locks=200", "partition.max.record.locks=199"),
+        ("max.partition.max.record.locks=2000", "partition.max.record.locks=2001"),
+    ] {
+        expect_adjustment("share", &format!("{bound} {setting}"), &[&bound[..4], setting].concat());
+    }
+    for (settings, expected) in [
+        ("max.size=300 max.share.sessions=299", "max.share.sessions=300"),
+        ("session.timeout.ms=3000", "heartbeat.interval.ms=1000"),
+        ("max.session.timeout.ms=3000", "min.heartbeat.interval.ms=1000"),
+        ("min.session.timeout.ms=90000", "max.session.timeout.ms=90000"),
+        ("assignors=com.example.PlugIn", "assignors=simple"),
+    ] {
+        expect_adjustment("share", settings, expected);
+    }
+}
+
+#[test]
+fn plug_ins_for_state_and_dead_letters_disable_only_share_groups() {
+    for key in ["group.share.persister.class.name", "group.share.dlq.manager.class.name"] {
+        with_broker(&format!("{key}=com.example.PlugIn"), move |client| async move {
+            client.prepare_groups().await;
+            let refusal = client.send(&join("a")).await;
+            assert_eq!(code(refusal.error_code), ErrorCode::UnsupportedVersion);
+            assert!(refusal.error_message.unwrap().contains(key));
+        });
     }
 }
 

@@ -6,7 +6,7 @@ use millrace_engine::io::sim::Sim;
 use millrace_engine::metadata::image_builder::ImageBuilder;
 use millrace_engine::metadata::record::Config;
 
-use super::consumer_groups::expect_refusal;
+use super::share_settings::expect_adjustment;
 use super::{Client, GROUP, TOPIC, code, run_with_authorizer, with_broker};
 use crate::api::Peer;
 use crate::api::authorization::{Authorizer, Operation, Resource};
@@ -89,7 +89,7 @@ fn streams_groups_follow_the_broker_settings() {
 }
 
 #[test]
-fn streams_group_settings_outside_their_bounds_are_refused() {
+fn contradictory_streams_group_settings_are_reconciled() {
     for setting in [
         "min.heartbeat.interval.ms=5001",
         "max.heartbeat.interval.ms=4999",
@@ -99,15 +99,15 @@ fn streams_group_settings_outside_their_bounds_are_refused() {
         "max.assignment.interval.ms=999",
         "min.task.offset.interval.ms=60001",
     ] {
-        expect_refusal(&format!("streams.{setting}"), &setting.replace('=', ", "));
+        expect_adjustment("streams", setting, &setting[4..]);
     }
-    let both = "streams.num.standby.replicas=3\ngroup.streams.max.standby.replicas=2";
-    expect_refusal(both, "num.standby.replicas, 3");
+    let both = "num.standby.replicas=3 max.standby.replicas=2";
+    expect_adjustment("streams", both, "max.standby.replicas=3");
 }
 
 #[test]
-fn assignors_that_are_plug_ins_are_refused() {
-    expect_refusal("streams.assignors=sticky,com.example.Assignor", "no Java classes");
+fn assignor_plug_in_is_replaced_for_the_broker_and_refused_for_a_group() {
+    expect_adjustment("streams", "assignors=sticky,com.example.Assignor", "assignors=sticky");
     let own = "group.streams.assignors=org.apache.kafka.coordinator.group.streams.assignor.StickyTaskAssignor";
     with_broker(own, |client| async move {
         client.prepare_groups().await;

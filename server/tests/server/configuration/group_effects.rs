@@ -34,13 +34,16 @@ pub const GROUPS: &[(&[&str], &[Test])] = &[
             "group.streams.min.session.timeout.ms",
             "group.streams.min.task.offset.interval.ms",
         ],
-        &[(STREAMS_GROUPS, "streams_group_settings_outside_their_bounds_are_refused")],
+        &[(STREAMS_GROUPS, "contradictory_streams_group_settings_are_reconciled")],
     ),
     (
         &["millrace.group.memory.bytes"],
         &[(SHARE, "abandoned_groups_are_limited_and_do_not_stop_others")],
     ),
-    (&["group.streams.assignors"], &[(STREAMS_GROUPS, "assignors_that_are_plug_ins_are_refused")]),
+    (
+        &["group.streams.assignors"],
+        &[(STREAMS_GROUPS, "assignor_plug_in_is_replaced_for_the_broker_and_refused_for_a_group")],
+    ),
     (
         &[
             "group.share.assignment.interval.ms",
@@ -75,7 +78,7 @@ pub const GROUPS: &[(&[&str], &[Test])] = &[
             "group.share.min.record.lock.duration.ms",
             "group.share.min.session.timeout.ms",
         ],
-        &[(SHARE, "share_group_settings_outside_their_bounds_are_refused")],
+        &[(SHARE, "contradictory_share_group_settings_are_reconciled")],
     ),
     (
         &[

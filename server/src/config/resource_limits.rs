@@ -1,4 +1,4 @@
-//! Fits the defaults of `millrace.shards`, `millrace.memory.bytes` and `millrace.read.cache.bytes` to the limits of the process.
+//! Fits the defaults of `millrace.shards` and of the settings for memory to the limits of the process.
 
 use std::path::Path;
 
@@ -11,6 +11,7 @@ use crate::limits::REQUEST_MEMORY_DIVISOR;
 const SHARDS: &str = "millrace.shards";
 const MEMORY: &str = "millrace.memory.bytes";
 const READ_CACHE: &str = "millrace.read.cache.bytes";
+const GROUP_MEMORY: &str = "millrace.group.memory.bytes";
 
 const MIB: u64 = 1 << 20;
 /// The least value of `millrace.memory.bytes`.
@@ -27,6 +28,11 @@ const MACHINE_DIVISOR: u64 = 8;
 const LIMIT_DIVISOR: u64 = 4;
 /// By default, there is at most one shard for this many descriptors, so that enough remain for files and connections.
 const DESCRIPTORS_PER_SHARD: u64 = 64;
+/// The least default for groups if the machine has room, and if it has not.
+const GROUP_BYTES_USUAL_MIN: u64 = 256 * MIB;
+const GROUP_BYTES_MIN: u64 = 64 * MIB;
+/// By default, groups get at most this part of the machine or of the memory limit.
+const GROUP_MEMORY_DIVISOR: u64 = 4;
 
 /// What the operating system grants this process. `u64::MAX` means no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,6 +76,7 @@ impl ResourceLimits {
         notices.extend(self.fit_shards(&mut config));
         notices.extend(self.fit_memory(&mut config));
         self.fit_read_cache(&mut config);
+        self.fit_group_memory(&mut config);
         if let Some(message) = self.memory_shortage(&config) {
             if self.memory_bytes < BYTES_PER_PROCESS + BYTES_PER_SHARD + MEMORY_BYTES_MIN {
                 let problems = vec![Problem::new(MEMORY, "", message)];
@@ -144,6 +151,16 @@ impl ResourceLimits {
         }
     }
 
+    fn fit_group_memory(self, config: &mut BrokerConfig) {
+        if config.settings.limit(GROUP_MEMORY).is_none() {
+            let machine =
+                if self.discardable_bytes == 0 { u64::MAX } else { self.discardable_bytes };
+            let room = self.memory_bytes.min(machine) / GROUP_MEMORY_DIVISOR / MIB * MIB;
+            let bytes = (config.group_memory_bytes() as u64).min(room).max(GROUP_BYTES_MIN);
+            config.settings.set_default(GROUP_MEMORY, ConfigValue::Long(bytes.cast_signed()));
+        }
+    }
+
     fn memory_shortage(self, config: &BrokerConfig) -> Option<String> {
         let (bytes, shards) = (config.millrace.memory_bytes, config.millrace.shards);
         let needed = bytes + overhead_bytes(config);
@@ -184,9 +201,8 @@ fn overhead_bytes(config: &BrokerConfig) -> u64 {
 impl BrokerConfig {
     /// `millrace.group.memory.bytes`, whose default follows `millrace.memory.bytes`.
     pub(crate) fn group_memory_bytes(&self) -> usize {
-        const DEFAULT_MIN: u64 = 64 << 20;
-        let default = (self.millrace.memory_bytes / 2).max(DEFAULT_MIN);
-        let bytes = self.settings.limit("millrace.group.memory.bytes").unwrap_or(default);
+        let default = self.millrace.memory_bytes.saturating_mul(2).max(GROUP_BYTES_USUAL_MIN);
+        let bytes = self.settings.limit(GROUP_MEMORY).unwrap_or(default);
         usize::try_from(bytes).unwrap_or(usize::MAX)
     }
 }
@@ -247,6 +263,29 @@ mod tests {
             let limits = ResourceLimits { memory_bytes, discardable_bytes, open_files: u64::MAX };
             let fitted = limits.fit(load(properties.as_bytes(), &[], &host).unwrap()).unwrap();
             assert_eq!(fitted.config.millrace.read_cache_bytes, expected, "{properties}");
+        }
+    }
+
+    #[test]
+    fn only_small_machines_and_containers_have_little_memory_for_groups() {
+        for (properties, machine_mib, limit_mib, expected_mib) in [
+            ("", 16_384, u64::MAX, 1_024),
+            ("", 0, u64::MAX, 1_024),
+            ("", 2_048, u64::MAX, 512),
+            ("", 16_384, 1_024, 256),
+            ("", 16_384, 128, 64),
+            ("millrace.memory.bytes=16777216", 16_384, u64::MAX, 256),
+            ("millrace.group.memory.bytes=1073741824", 16_384, 1_024, 1_024),
+        ] {
+            let limits = ResourceLimits {
+                memory_bytes: limit_mib.saturating_mul(MIB),
+                discardable_bytes: machine_mib * MIB,
+                open_files: u64::MAX,
+            };
+            let host = HostEnvironment { cores: 2, host_name: None };
+            let fitted = limits.fit(load(properties.as_bytes(), &[], &host).unwrap()).unwrap();
+            let config = fitted.config.with_overrides(&BrokerOverrides::default()).unwrap();
+            assert_eq!(config.group_memory_bytes() >> 20, expected_mib, "{properties} {limits:?}");
         }
     }
 

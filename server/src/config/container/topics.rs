@@ -66,7 +66,7 @@ fn parse(entry: &str) -> Result<NewTopic, String> {
     })
 }
 
-/// An empty field gives -1, which stands for the default.
+/// An empty field gives -1, which means the default.
 fn count<T: FromStr + From<i8> + Ord>(text: &str) -> Result<T, &'static str> {
     if text.is_empty() {
         return Ok(T::from(-1));

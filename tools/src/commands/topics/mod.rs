@@ -118,7 +118,7 @@ impl TopicsArgs {
     fn select(&self, cluster: &mut Cluster) -> Result<Vec<String>, CommandError> {
         let pattern = self.topic.as_deref().map(pattern::topic_list).transpose()?;
         cluster.retry(|cluster| cluster.refresh_metadata(TopicSelection::All))?;
-        // The id 0 stands for none.
+        // The id 0 means none.
         let id = self.topic_id.as_ref().filter(|id| !parse_uuid(id).is_ok_and(|id| id.is_zero()));
         let mut names = Vec::new();
         for (name, topic) in &cluster.last_metadata().topics {

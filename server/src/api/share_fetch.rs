@@ -79,7 +79,11 @@ fn limits<E: Env>(broker: &Broker<E>, request: &ShareFetchRequest) -> Limits {
 
 /// Leaves only the partitions with acknowledgements in the request.
 fn take_session_change(request: &mut ShareFetchRequest) -> Result<SessionChange, ApiError> {
-    let mut change = SessionChange { epoch: request.share_session_epoch, ..Default::default() };
+    let mut change = SessionChange {
+        epoch: request.share_session_epoch,
+        reads: request.max_bytes > 0,
+        ..Default::default()
+    };
     for topic in &mut request.topics {
         let ids = topic
             .partitions
@@ -138,9 +142,8 @@ async fn fetch<E: Env>(
         request.is_renew_ack,
     );
     let mut delivery = Delivery::new(broker, context, &session);
-    // As in Kafka, a fetch that reads lists the partitions that are new in the session, even without records.
-    let added = session.added.iter().filter(|_| request.max_bytes > 0);
-    let mut partitions: Partitions = added.map(|id| (*id, Default::default())).collect();
+    let mut partitions: Partitions =
+        session.listed.iter().map(|id| (*id, Default::default())).collect();
     let quota = broker.quota(context, QuotaKind::Fetch);
     if limits.records > 0
         && let Some(allowed) =
@@ -150,6 +153,7 @@ async fn fetch<E: Env>(
         limits.bytes_min = limits.bytes_min.min(limits.bytes_max);
         add_records(broker, &mut partitions, delivery.run(limits, memory).await);
     }
+    sessions::note_errors(broker, &session.member, delivery.errors.keys().copied().collect());
     for (id, error) in delivery.errors {
         let (partition, error) = (partitions.entry(id).or_default(), ApiError::from(error));
         (partition.error_code, partition.error_message) = (error.code, error.message);

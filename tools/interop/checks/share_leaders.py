@@ -6,7 +6,7 @@ from check import Context, check, expect
 from differential import share_state_requests as state
 from differential.admin_requests import reassign
 from differential.probe import Probe, is_success
-from differential.share_fetch_requests import ACCEPT, RELEASE, Session, acquired, ranges
+from differential.share_fetch_requests import ACCEPT, CLOSE, RELEASE, Session, acquired, ranges
 
 from . import confluent
 from .applications import WAIT_SECONDS
@@ -16,6 +16,8 @@ from .share_workers import ShareGroup
 LONG_LOCKS = {"group.share.record.lock.duration.ms": HOUR_MS, "group.share.max.record.lock.duration.ms": HOUR_MS}
 # For how long a leader assumes that it has missed no notice.
 TRUST_SECONDS = 3
+# For how long a member gets no last delivery after one of its sessions has ended.
+DEPARTURE_SECONDS = 5
 
 
 def take(session: Session, wanted: dict[int, int]) -> None:
@@ -24,8 +26,8 @@ def take(session: Session, wanted: dict[int, int]) -> None:
     expect(acquired(session.response) == wanted, f"{session.group} has {acquired(session.response)} instead of {wanted}")
 
 
-def take_nothing(session: Session) -> None:
-    expect(not (found := acquired(session.fetch("", MaxWaitMs=300))), f"{session.group} has {found} from broker {session.broker}")
+def take_nothing(session: Session, wait_ms: int = 300) -> None:
+    expect(not (found := acquired(session.fetch("", MaxWaitMs=wait_ms))), f"{session.group} has {found} from broker {session.broker}")
 
 
 def say(session: Session, offset: int, verdict: int) -> None:
@@ -56,6 +58,40 @@ def last_delivery_is_alone(probe: Probe) -> None:
     take_nothing(second)
     say(first, 0, ACCEPT)
     take(second, {1: 1})
+
+
+def closing_member_gets_no_last_delivery(probe: Probe) -> None:
+    first, second = holding(probe, "closing", [1], [2])
+    say(first, 0, RELEASE)
+    take_nothing(first)
+    start = time.monotonic()
+    second.acknowledge("", ShareSessionEpoch=CLOSE)
+    # This member stays after all.
+    take(first, {0: 2})
+    expect(time.monotonic() - start > DEPARTURE_SECONDS - 1, "a member got a last delivery while it was closing its sessions")
+
+
+def silent_broker_stays_busy(probe: Probe) -> None:
+    first, second = holding(probe, "silent", [1], [2])
+    say(first, 0, RELEASE)
+    take_nothing(first, 2_000)
+    probe.cluster.brokers[2].freeze()
+    take_nothing(first, 3_000)
+    probe.cluster.brokers[2].resume()
+    say(second, 0, ACCEPT)
+    take(first, {0: 2})
+
+
+def other_brokers_are_not_paused(probe: Probe) -> None:
+    [session] = holding(probe, "local", [1])
+    # Only state that the coordinator of the group does not know can show that broker 2 has no pause.
+    create(probe, "unrelated", [2])
+    produce(probe, "unrelated", 2, 1)
+    other = Session(probe, "local", "unrelated", broker=2)
+    probe.succeed(state.INITIALIZE, state.request("local", other.topic_id))
+    say(session, 0, RELEASE)
+    take(session, {0: 2})
+    take(other, {0: 1})
 
 
 def locks_outlast_followers(probe: Probe) -> None:
@@ -93,9 +129,12 @@ def leaders(context: Context) -> None:
     settings = {**SETTINGS, **LONG_LOCKS, "group.share.delivery.count.limit": 2, "broker.session.timeout.ms": 120_000}
     with running(context, settings, brokers=2) as probe:
         place_coordinators(probe)
-        for group in ("alone", "locks", "deleted"):
+        for group in ("alone", "closing", "silent", "local", "locks", "deleted"):
             # This makes the group start at the earliest offset.
             ShareGroup(context, group, [], {})
         last_delivery_is_alone(probe)
+        closing_member_gets_no_last_delivery(probe)
+        silent_broker_stays_busy(probe)
+        other_brokers_are_not_paused(probe)
         locks_outlast_followers(probe)
         deletions_reach_sessions(probe)

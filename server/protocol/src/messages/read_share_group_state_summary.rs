@@ -23,7 +23,8 @@ message! {
     pub struct ReadShareGroupStateSummaryRequestPartition {
         partition: i32,
         leader_epoch: i32,
-        /// An addition to Kafka's protocol, which replaces the read. 1: the state has changed, 2: pause a member, 3: resume it.
+        /// An addition to Kafka's protocol, which replaces the read. 1: the state has changed, 2: pause a member, 3: resume it,
+        /// 4: name the leaders of the group's topics.
         notice: i8 [0.., tag 10000],
         /// The member of a pause.
         member_id: Str [0.., tag 10001],
@@ -54,5 +55,7 @@ message! {
         delivery_complete_count: i32 [1..] = -1,
         /// An addition to Kafka's protocol: whether the member of a pause is not ready for a last delivery.
         is_busy: bool [0.., tag 10000],
+        /// An addition to Kafka's protocol: the leaders of the group's topics, or none if they are unknown.
+        leaders: Vec<i32> [0.., tag 10001],
     }
 }

@@ -66,7 +66,7 @@ impl<'a, E: Env> Delivery<'a, E> {
         context: &'a RequestContext,
         session: &'a SessionView,
     ) -> Self {
-        let SessionView { member, route, added } = session;
+        let SessionView { member, route, added, .. } = session;
         let (shards, errors) = (route.shards.clone(), route.errors.clone());
         let mut own = Self {
             broker,

@@ -10,7 +10,7 @@ use millrace_engine::shard::call::ReadItem;
 use millrace_engine::share::config::DeliveryRules;
 use millrace_engine::share::partition::{DeliveryStats, Holder, SharePartition};
 use millrace_engine::share::state::ShareKey;
-use millrace_engine::types::{LeaderEpoch, Nanos, Offset, TopicPartition};
+use millrace_engine::types::{LeaderEpoch, Nanos, Offset, TopicId, TopicPartition};
 
 use super::downloads::DownloadTurn;
 use super::last_delivery::{Offers, end_offers};
@@ -99,31 +99,54 @@ impl Hosted {
 type ByGroup = BTreeMap<Arc<str>, Rc<Hosted>>;
 
 #[derive(Default)]
-pub(super) struct HostedPartitions(RefCell<BTreeMap<TopicPartition, ByGroup>>);
+pub(super) struct HostedPartitions {
+    by_log: RefCell<BTreeMap<TopicPartition, ByGroup>>,
+    /// Those of a group are next to each other.
+    by_key: RefCell<BTreeMap<ShareKey, Rc<Hosted>>>,
+}
 
 impl HostedPartitions {
     pub fn get(&self, group: &str, id: TopicPartition) -> Option<Rc<Hosted>> {
-        self.0.borrow().get(&id)?.get(group).cloned()
+        self.by_log.borrow().get(&id)?.get(group).cloned()
     }
 
     pub fn of_log(&self, id: TopicPartition) -> Vec<Rc<Hosted>> {
-        self.0.borrow().get(&id).into_iter().flat_map(ByGroup::values).cloned().collect()
+        self.by_log.borrow().get(&id).into_iter().flat_map(ByGroup::values).cloned().collect()
     }
 
-    pub fn of_group(&self, group: &str) -> Vec<Rc<Hosted>> {
-        self.0.borrow().values().filter_map(|groups| groups.get(group).cloned()).collect()
+    pub fn of_group(&self, group: &Arc<str>) -> Vec<Rc<Hosted>> {
+        let partition = TopicPartition { topic_id: TopicId::ZERO, partition: 0 };
+        let all = self.by_key.borrow();
+        let later = all.range(ShareKey { group: Arc::clone(group), partition }..);
+        later.take_while(|(key, _)| key.group == *group).map(|(_, it)| Rc::clone(it)).collect()
     }
 
     pub fn count(&self) -> usize {
-        self.0.borrow().values().map(ByGroup::len).sum()
+        self.by_key.borrow().len()
     }
 
     pub fn stats(&self, now: Nanos) -> Vec<(ShareKey, DeliveryStats)> {
-        let all = self.0.borrow();
+        let all = self.by_key.borrow();
         all.values()
-            .flat_map(ByGroup::values)
             .filter_map(|it| it.with(|records| (it.key.clone(), records.stats(now))))
             .collect()
+    }
+
+    fn insert(&self, hosted: &Rc<Hosted>) {
+        let ShareKey { group, partition } = hosted.key.clone();
+        self.by_log.borrow_mut().entry(partition).or_default().insert(group, Rc::clone(hosted));
+        self.by_key.borrow_mut().insert(hosted.key.clone(), Rc::clone(hosted));
+    }
+
+    fn remove(&self, key: &ShareKey) {
+        self.by_key.borrow_mut().remove(key);
+        let mut all = self.by_log.borrow_mut();
+        if let Some(groups) = all.get_mut(&key.partition) {
+            groups.remove(&key.group);
+            if groups.is_empty() {
+                all.remove(&key.partition);
+            }
+        }
     }
 }
 
@@ -194,14 +217,7 @@ pub(super) fn host<E: Env>(
         timer_deadline: Cell::new(idle_at),
         timer_changed: Event::default(),
     });
-    broker
-        .share
-        .partitions
-        .0
-        .borrow_mut()
-        .entry(id)
-        .or_default()
-        .insert(Arc::clone(group), Rc::clone(&hosted));
+    broker.share.partitions.insert(&hosted);
     broker.client.env().spawn(run_timer(Rc::clone(broker), Rc::clone(&hosted)));
     settle(broker, &hosted);
     Ok(hosted)
@@ -212,13 +228,7 @@ pub(super) fn unload<E: Env>(broker: &Broker<E>, hosted: &Hosted) {
     if hosted.is_unloaded.replace(true) {
         return;
     }
-    let mut all = broker.share.partitions.0.borrow_mut();
-    if let Some(groups) = all.get_mut(&hosted.key.partition) {
-        groups.remove(&hosted.key.group);
-        if groups.is_empty() {
-            all.remove(&hosted.key.partition);
-        }
-    }
+    broker.share.partitions.remove(&hosted.key);
     hosted.records.take();
     end_offers(broker, hosted);
     hosted.persistence.fail_waiters(ErrorCode::NotLeaderOrFollower);
@@ -239,7 +249,7 @@ pub(super) fn settle<E: Env>(broker: &Rc<Broker<E>>, hosted: &Rc<Hosted>) {
 }
 
 /// Releases the records of a member on this shard.
-pub(super) fn release<E: Env>(broker: &Rc<Broker<E>>, group: &str, holder: Holder) {
+pub(super) fn release<E: Env>(broker: &Rc<Broker<E>>, group: &Arc<str>, holder: Holder) {
     waiting::forget(broker, holder);
     let (now, rules) = (broker.client.env().now(), rules_of(broker, group));
     for hosted in broker.share.partitions.of_group(group) {

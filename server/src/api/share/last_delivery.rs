@@ -14,7 +14,7 @@ use millrace_engine::types::{Nanos, Offset, TopicPartition};
 use millrace_tiering::read::RemoteFetch;
 
 use super::hosted::{Hosted, check_current, rules_of, settle};
-use super::notices::{PAUSE, RESUME, broadcast};
+use super::paused_brokers::{EXTENSION_MS, PausedBrokers};
 use super::pauses::{self, Pause};
 use super::sessions::Member;
 use super::waiting::isolation;
@@ -24,8 +24,6 @@ use crate::remote_reads;
 
 /// The longest time between two questions whether the member is still busy.
 const POLL_MS_MAX: u64 = 100;
-/// The interval at which its pause is extended afterwards.
-const EXTENSION_MS: u64 = 500;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
@@ -96,8 +94,9 @@ async fn run<E: Env>(broker: Rc<Broker<E>>, hosted: Rc<Hosted>, offer: Rc<Offer>
     let (env, member) = (broker.client.env(), &offer.member);
     let pause = Pause { session: member.key.clone(), ticket: env.random().cast_signed() };
     let has_begun = pauses::begin(&broker, pause.clone()).await;
+    let mut brokers = PausedBrokers::new(&broker, &hosted.key, pause);
     if has_begun {
-        race(offer.ended.wait(), keep_paused(&broker, &hosted, &offer, &pause)).await;
+        race(offer.ended.wait(), keep_paused(&broker, &hosted, &offer, &mut brokers)).await;
     }
     hosted.offers.0.borrow_mut().retain(|it| !Rc::ptr_eq(it, &offer));
     hosted.with(|records| records.withdraw_offer(env.now(), offer.offset));
@@ -105,7 +104,7 @@ async fn run<E: Env>(broker: Rc<Broker<E>>, hosted: Rc<Hosted>, offer: Rc<Offer>
     member.gate.end_offer();
     member.wake(&broker, None);
     if has_begun {
-        broadcast(&broker, &hosted.key, RESUME, &pause).await;
+        brokers.resume().await;
     }
 }
 
@@ -113,11 +112,11 @@ async fn keep_paused<E: Env>(
     broker: &Rc<Broker<E>>,
     hosted: &Rc<Hosted>,
     offer: &Offer,
-    pause: &Pause,
+    brokers: &mut PausedBrokers<'_, E>,
 ) {
     let (env, mut interval_ms) = (broker.client.env(), 1);
     while check_current(broker, hosted) {
-        let is_busy = broadcast(broker, &hosted.key, PAUSE, pause).await;
+        let is_busy = brokers.ask().await;
         if offer.stage.get() != Stage::Collected {
             offer.stage.set(if is_busy { Stage::Draining } else { Stage::Due });
         }

@@ -8,7 +8,9 @@ mod capacity;
 pub(super) mod concurrent;
 mod dead_letters;
 pub(super) mod delivery;
+mod departures;
 mod downloads;
+mod expiring;
 mod gate;
 #[cfg(test)]
 mod group_tests;
@@ -17,6 +19,7 @@ mod last_delivery;
 pub(super) mod log_ends;
 mod minimum;
 pub(super) mod notices;
+mod paused_brokers;
 mod pauses;
 mod persistence;
 pub(super) mod responses;
@@ -38,6 +41,7 @@ use millrace_engine::types::Nanos;
 pub(crate) struct ShareGroups {
     sessions: sessions::Sessions,
     pauses: pauses::Pauses,
+    departures: departures::Departures,
     refusals: capacity::Refusals,
     notices: notices::NoticeQueues,
     partitions: hosted::HostedPartitions,

@@ -1,16 +1,18 @@
 //! What brokers tell the leaders of share partitions. Kafka has no request for that, so notices travel in tagged fields of
 //! ReadShareGroupStateSummary. A broker that does not know these fields changes nothing.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use millrace_engine::group::share::call::SharePartitionsCall;
 use millrace_engine::io::Env;
 use millrace_engine::io::join_all::join_all;
 use millrace_engine::share::coordinator::record::GROUP_ID_BYTES_MAX;
 use millrace_engine::share::state::ShareKey;
 use millrace_engine::types::{NodeId, TopicPartition};
 
-use super::concurrent::for_each;
+use super::concurrent::{Results, for_each};
 use super::pauses::{self, Pause};
 use super::persistence::{self, TRUST_MS};
 use super::sessions::SessionKey;
@@ -21,6 +23,7 @@ use crate::api::epoch_groups::is_share_member_id;
 use crate::api::other_shards::on_shard;
 use crate::api::{Broker, RequestContext};
 use crate::cluster::request_queue::RequestQueues;
+use crate::fanout;
 use crate::limits::QUEUED_REQUEST_ITEMS_MAX;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::read_share_group_state_summary::{
@@ -33,8 +36,12 @@ use crate::protocol::messages::read_share_group_state_summary::{
 const STATE_CHANGED: i8 = 1;
 pub(super) const PAUSE: i8 = 2;
 pub(super) const RESUME: i8 = 3;
+/// A question to the coordinator of the group.
+const NAME_LEADERS: i8 = 4;
 /// How long a last delivery waits for a broker that does not answer.
 const ANSWER_MS: u64 = 2_000;
+/// How long it waits for the coordinator of the group.
+const LEADERS_MS: u64 = 500;
 
 pub(super) type NoticeQueues = RequestQueues<Request>;
 
@@ -48,7 +55,9 @@ pub(super) async fn announce_change<E: Env>(
     let env = broker.client.env();
     let tell = async |id: &TopicPartition| {
         let leader = broker.image().topics.partition(*id).map(|it| it.leader);
-        let Some(leader) = leader.filter(|leader| *leader >= 0) else { return Ok(false) };
+        let Some(leader) = leader.filter(|leader| *leader >= 0) else {
+            return Ok(Answer::default());
+        };
         let key = ShareKey { group: Arc::clone(group), partition: *id };
         send(broker, leader, key, Notice { notice: STATE_CHANGED, ..Notice::default() }).await
     };
@@ -58,20 +67,52 @@ pub(super) async fn announce_change<E: Env>(
     }
 }
 
-/// Sends [`PAUSE`] or [`RESUME`] to all brokers, including this one. Returns whether the member is busy on any of them.
+/// The brokers from which a member of the group can get records: this one, and the leaders of the group's topics. If the coordinator
+/// does not name these, it is all brokers that are not fenced.
+pub(super) async fn serving_brokers<E: Env>(
+    broker: &Rc<Broker<E>>,
+    key: &ShareKey,
+) -> BTreeSet<NodeId> {
+    let env = broker.client.env();
+    let coordinator = fanout::group_partition(&broker.client, &key.group)
+        .and_then(|log| broker.image().topics.partition(log).map(|it| it.leader))
+        .filter(|leader| *leader >= 0 && broker.config.cluster.is_some());
+    let notice = Notice { notice: NAME_LEADERS, ..Notice::default() };
+    let ask = async |node: &NodeId| send(broker, *node, key.clone(), notice.clone()).await;
+    let answer = for_each(env, env.now().plus_ms(LEADERS_MS), coordinator, ask).await;
+    let leaders: BTreeSet<_> = answer.into_values().flatten().flat_map(|it| it.leaders).collect();
+    let image = broker.image();
+    let unfenced = image.cluster.brokers.values().filter(|it| !it.fenced).map(|it| it.id);
+    let serving = unfenced.filter(|node| leaders.is_empty() || leaders.contains(node));
+    serving.chain([broker.node_id()]).collect()
+}
+
+/// Empty unless this broker coordinates the group, and the group has the topic of `key`.
+async fn name_leaders<E: Env>(broker: &Broker<E>, key: &ShareKey) -> Vec<NodeId> {
+    let call = SharePartitionsCall { group_id: key.group.to_string() };
+    let topics = fanout::call_group(&broker.client, &key.group, call).await.unwrap_or_default();
+    if !topics.contains_key(&key.partition.topic_id) {
+        return Vec::new();
+    }
+    let (image, mut leaders) = (broker.image(), BTreeSet::new());
+    for topic in topics.keys().filter_map(|id| image.topics.by_id(*id)) {
+        leaders.extend(topic.partitions.iter().map(|it| it.leader));
+    }
+    leaders.into_iter().collect()
+}
+
+/// Sends [`PAUSE`] or [`RESUME`] to these brokers.
 pub(super) async fn broadcast<E: Env>(
     broker: &Rc<Broker<E>>,
+    nodes: BTreeSet<NodeId>,
     key: &ShareKey,
     notice: i8,
     pause: &Pause,
-) -> bool {
+) -> Results<NodeId, Answer> {
     let (env, member_id) = (broker.client.env(), (*pause.session.member_id).into());
     let notice = Notice { notice, member_id, ticket: pause.ticket, ..Notice::default() };
-    let mut nodes = vec![broker.node_id()];
-    nodes.extend(broker.image().cluster.brokers.values().filter(|it| !it.fenced).map(|it| it.id));
     let tell = async |node: &NodeId| send(broker, *node, key.clone(), notice.clone()).await;
-    let answers = for_each(env, env.now().plus_ms(ANSWER_MS), nodes, tell).await;
-    answers.into_iter().any(|(node, is_busy)| is_busy.unwrap_or(node == broker.node_id()))
+    for_each(env, env.now().plus_ms(ANSWER_MS), nodes, tell).await
 }
 
 async fn send<E: Env>(
@@ -79,14 +120,14 @@ async fn send<E: Env>(
     node: NodeId,
     key: ShareKey,
     notice: Notice,
-) -> Result<bool, ErrorCode> {
+) -> Result<Answer, ErrorCode> {
     if node == broker.node_id() {
         return receive(broker, key, &notice).await;
     }
     let notice = Notice { partition: key.partition.partition, ..notice };
     let answer = broker.share.notices.send(&broker.client, &broker.config, node, (key, notice));
     let is_admitted = |it: &Answer| it.error_code != ErrorCode::ClusterAuthorizationFailed.code();
-    answer.await.filter(is_admitted).map(|it| it.is_busy).ok_or(ErrorCode::NetworkException)
+    answer.await.filter(is_admitted).ok_or(ErrorCode::NetworkException)
 }
 
 /// Answers a request that has notices.
@@ -102,7 +143,7 @@ pub(in crate::api) async fn handle<E: Env>(
             authorized?;
             let partition = TopicPartition { topic_id, partition: notice.partition };
             let key = ShareKey { group: Arc::clone(&group), partition };
-            Ok(Answer { is_busy: receive(broker, key, notice).await?, ..Answer::default() })
+            Ok(receive(broker, key, notice).await?)
         };
         for some in notices.chunks(QUEUED_REQUEST_ITEMS_MAX) {
             results.extend(join_all(some.iter().map(&answer)).await);
@@ -111,12 +152,11 @@ pub(in crate::api) async fn handle<E: Env>(
     request.response(results)
 }
 
-/// Returns whether the member of a pause is busy.
 async fn receive<E: Env>(
     broker: &Rc<Broker<E>>,
     key: ShareKey,
     notice: &Notice,
-) -> Result<bool, ErrorCode> {
+) -> Result<Answer, ErrorCode> {
     let pause = || {
         let is_valid =
             is_share_member_id(&notice.member_id) && key.group.len() <= GROUP_ID_BYTES_MAX;
@@ -124,8 +164,10 @@ async fn receive<E: Env>(
         let pause = Pause { session: SessionKey { member_id, group }, ticket: notice.ticket };
         is_valid.then_some(pause).ok_or(ErrorCode::InvalidRequest)
     };
+    let mut answer = Answer::default();
     match notice.notice {
-        PAUSE => return Ok(pauses::extend(broker, pause()?).await),
+        PAUSE => answer.is_busy = pauses::extend(broker, pause()?).await,
+        NAME_LEADERS => answer.leaders = name_leaders(broker, &key).await,
         RESUME => pauses::end(broker, pause()?),
         STATE_CHANGED if broker.image().topics.partition(key.partition).is_some() => {
             let shard = broker.client.owner(key.partition);
@@ -133,5 +175,5 @@ async fn receive<E: Env>(
         }
         _ => return Err(ErrorCode::InvalidRequest),
     }
-    Ok(false)
+    Ok(answer)
 }

@@ -4,7 +4,6 @@
 //! If two brokers begin at the same time, each sees both pauses, and the lower ticket goes first.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::future::ready;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -13,6 +12,7 @@ use millrace_engine::io::Env;
 use millrace_engine::io::join_all::join_all;
 use millrace_engine::types::Nanos;
 
+use super::expiring::Expiring;
 use super::sessions::SessionKey;
 use crate::api::Broker;
 use crate::api::other_shards::{on_shard, tell_shard};
@@ -31,14 +31,17 @@ pub(super) struct Pause {
 
 /// The pauses of one shard, with their ends.
 #[derive(Default)]
-pub(super) struct Pauses(RefCell<BTreeMap<Pause, Nanos>>);
+pub(super) struct Pauses(RefCell<Expiring<Pause>>);
 
 impl Pauses {
     /// The tickets and ends of a member's pauses, in the order of their turns.
     fn of(&self, session: &SessionKey) -> Vec<(i64, Nanos)> {
         let bound = |ticket| Pause { session: session.clone(), ticket };
         let all = self.0.borrow();
-        all.range(bound(i64::MIN)..=bound(i64::MAX)).map(|(it, end)| (it.ticket, *end)).collect()
+        all.ends()
+            .range(bound(i64::MIN)..=bound(i64::MAX))
+            .map(|(it, end)| (it.ticket, *end))
+            .collect()
     }
 
     /// Until when a member is paused.
@@ -48,8 +51,8 @@ impl Pauses {
 
     fn has_room_for(&self, pause: &Pause, now: Nanos) -> bool {
         let mut all = self.0.borrow_mut();
-        all.retain(|_, end| now < *end);
-        all.len() < PAUSES_MAX || all.contains_key(pause)
+        all.expire(now);
+        all.ends().len() < PAUSES_MAX || all.ends().contains_key(pause)
     }
 }
 
@@ -78,7 +81,7 @@ pub(super) async fn begin<E: Env>(broker: &Rc<Broker<E>>, pause: Pause) -> bool 
     .await
 }
 
-/// Adds or extends a pause. Returns whether the member is busy with records of this broker, or another pause goes first.
+/// Adds or extends a pause. Returns whether the member is busy with records of this broker, may be closing, or another pause goes first.
 pub(super) async fn extend<E: Env>(broker: &Rc<Broker<E>>, pause: Pause) -> bool {
     on_shard(broker, pause.session.shard(broker), move |broker| {
         let (pauses, now) = (&broker.share.pauses, broker.client.env().now());
@@ -86,7 +89,11 @@ pub(super) async fn extend<E: Env>(broker: &Rc<Broker<E>>, pause: Pause) -> bool
             insert(&broker, &pause, now);
         }
         let must_wait = pauses.of(&pause.session).first().is_none_or(|it| it.0 != pause.ticket);
-        async move { must_wait || is_occupied(&broker, &pause.session).await }
+        async move {
+            must_wait
+                || is_occupied(&broker, &pause.session).await
+                || broker.share.departures.includes(&pause.session, now)
+        }
     })
     .await
 }

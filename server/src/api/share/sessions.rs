@@ -105,6 +105,8 @@ struct Session {
     /// Whether it has had a request since the last search for idle sessions.
     is_used: bool,
     partitions: BTreeSet<TopicPartition>,
+    /// The partitions that had an error in their last response.
+    failed: BTreeSet<TopicPartition>,
     route: Arc<Route>,
     /// Where the member may hold records or wait, also of partitions that it has forgotten or that have moved.
     shards: BTreeSet<ShardId>,
@@ -135,6 +137,8 @@ impl Sessions {
 #[derive(Debug, Default)]
 pub(in crate::api) struct SessionChange {
     pub epoch: i32,
+    /// Whether it is a fetch that asks for any bytes.
+    pub reads: bool,
     pub named: Vec<TopicPartition>,
     pub forgotten: Vec<TopicPartition>,
 }
@@ -144,7 +148,9 @@ pub(in crate::api) struct SessionView {
     pub member: Arc<Member>,
     pub(super) route: Arc<Route>,
     /// The partitions that the request has added.
-    pub added: BTreeSet<TopicPartition>,
+    pub(super) added: BTreeSet<TopicPartition>,
+    /// The partitions that the response has even without records. As in Kafka, these are new or had an error the last time.
+    pub listed: BTreeSet<TopicPartition>,
 }
 
 impl SessionView {
@@ -223,6 +229,7 @@ fn open<E: Env>(broker: &Rc<Broker<E>>, key: &SessionKey, connection: u64) -> Re
         counted.map_err(|_| ErrorCode::ShareSessionLimitReached)?;
         (Holder(broker.client.env().random()), BTreeSet::new())
     };
+    broker.share.departures.remove(key);
     let member = Arc::new(Member {
         key: key.clone(),
         holder,
@@ -240,6 +247,7 @@ fn open<E: Env>(broker: &Rc<Broker<E>>, key: &SessionKey, connection: u64) -> Re
             next_epoch: OPENING_EPOCH,
             is_used: true,
             partitions: BTreeSet::new(),
+            failed: BTreeSet::new(),
             route: Arc::default(),
             shards,
         },
@@ -274,7 +282,10 @@ fn apply<E: Env>(
     let session = sessions.get_mut(key).ok_or(ErrorCode::ShareSessionNotFound)?;
     let member = Arc::clone(&session.member);
     if change.epoch == CLOSING_EPOCH {
-        return Ok(SessionView { member, route: Arc::default(), added: BTreeSet::new() });
+        // Its last acknowledgements already make the member look free.
+        broker.share.departures.add(key, broker.client.env().now());
+        let (route, added, listed) = Default::default();
+        return Ok(SessionView { member, route, added, listed });
     }
     if change.epoch != session.next_epoch {
         return Err(ErrorCode::InvalidShareSessionEpoch.into());
@@ -287,6 +298,7 @@ fn apply<E: Env>(
         for id in &change.forgotten {
             partitions.remove(id);
             added.remove(id);
+            session.failed.remove(id);
         }
         let image = broker.image();
         let is_unknown = |id: &&TopicPartition| {
@@ -309,7 +321,26 @@ fn apply<E: Env>(
         session.route = Arc::new(Route::new(broker, &session.partitions));
     }
     session.next_epoch = change.epoch.checked_add(1).unwrap_or(1);
-    Ok(SessionView { member, route: Arc::clone(&session.route), added })
+    let listed =
+        if change.reads { &std::mem::take(&mut session.failed) | &added } else { BTreeSet::new() };
+    Ok(SessionView { member, route: Arc::clone(&session.route), added, listed })
+}
+
+/// Makes the next fetch list these partitions, so that the client sees the end of their errors.
+pub(in crate::api) fn note_errors<E: Env>(
+    broker: &Rc<Broker<E>>,
+    member: &Member,
+    failed: Vec<TopicPartition>,
+) {
+    if failed.is_empty() {
+        return;
+    }
+    let key = member.key.clone();
+    tell_shard(broker, key.shard(broker), move |broker| {
+        if let Some(session) = broker.share.sessions.all.borrow_mut().get_mut(&key) {
+            session.failed.extend(failed.iter().filter(|id| session.partitions.contains(id)));
+        }
+    });
 }
 
 /// Ends a session, unless it has been replaced, and releases its records.
@@ -342,6 +373,7 @@ fn remove_where<E: Env>(broker: &Rc<Broker<E>>, is_ended: &dyn Fn(&Session) -> b
     for (SessionKey { group, .. }, mut session) in ended {
         session.note_shards(broker);
         let Session { member, shards, partitions, .. } = session;
+        broker.share.departures.add(&member.key, broker.client.env().now());
         broker.client.signals().share_sessions.fetch_sub(1, Ordering::Relaxed);
         member.is_gone.store(true, Ordering::SeqCst);
         member.wake(broker, None);

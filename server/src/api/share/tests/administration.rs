@@ -100,3 +100,19 @@ fn topic_that_is_created_again_starts_from_its_beginning() {
         assert_eq!(acquired(&response), [(0, 1, 1)]);
     });
 }
+
+#[test]
+fn partition_is_listed_once_more_after_its_error() {
+    run(0, async |first| {
+        let errors = async || {
+            let topics = first.client.send(&first.request(None)).await.responses;
+            Vec::from_iter(topics.iter().flat_map(|it| &it.partitions).map(|it| it.error_code))
+        };
+        state_store::delete(&first.client.broker, &first.key).await.unwrap();
+        assert_eq!(errors().await, [ErrorCode::UnknownServerError.code()]);
+        state_store::initialize(&first.client.broker, &first.key, 2, 0).await.unwrap();
+        first.client.sleep_ms(1_000).await;
+        assert_eq!(errors().await, [0]);
+        assert!(errors().await.is_empty());
+    });
+}

@@ -1,5 +1,6 @@
 //! A record gets its last delivery alone.
 
+use super::super::notices::{PAUSE, RESUME};
 use super::*;
 use crate::protocol::messages::read_share_group_state_summary::*;
 
@@ -89,7 +90,6 @@ fn member_that_never_waits_gets_the_record_with_a_later_fetch() {
 
 #[test]
 fn pauses_of_other_brokers_take_turns_and_end_without_them() {
-    use super::super::notices::{PAUSE, RESUME};
     run(0, async |first| {
         first.produce(1).await;
         assert!(!notify(&first, PAUSE, 1).await);
@@ -100,5 +100,23 @@ fn pauses_of_other_brokers_take_turns_and_end_without_them() {
         assert_eq!(first.fetch().await, [(0, 0, 1)]);
         assert_eq!((first.now_ms() - start) / 1_000, 5);
         assert!(notify(&first, PAUSE, 3).await);
+    });
+}
+
+#[test]
+fn member_whose_session_has_ended_is_busy_for_a_while_or_until_it_returns() {
+    run(0, async |first| {
+        first.fetch().await;
+        first.disconnect();
+        first.client.sleep_ms(1_000).await;
+        assert!(notify(&first, PAUSE, 1).await);
+        let again = first.other("first");
+        again.client.send(&ShareFetchRequest { max_wait_ms: 0, ..again.request(None) }).await;
+        assert!(!notify(&first, PAUSE, 1).await);
+        again.epoch.set(-1);
+        again.fetch().await;
+        assert!(notify(&first, PAUSE, 1).await);
+        first.client.sleep_ms(6_000).await;
+        assert!(!notify(&first, PAUSE, 1).await);
     });
 }

@@ -82,6 +82,36 @@ tests:
               summary: a cannot log in to other nodes
               description: Only open connections work, so restart no node. millrace-tools health names the cause.
 
+  - name: a login that has disappeared from its file
+    interval: 1m
+    input_series:
+      - series: millrace_node_logins_unreadable{instance="a"}
+        values: 0 1x10
+      - series: millrace_node_logins_unreadable{instance="edited"}
+        values: 0x8 1 1
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 10m
+        exp_samples:
+          - labels: ALERTS{alertname="MillraceNodeLoginUnreadable", alertstate="firing", severity="warning", instance="a"}
+            value: 1
+
+  - name: a commit beyond the end of a log, and one that is only scraped later
+    interval: 1m
+    input_series:
+      - series: kafka_topic_partition_current_offset{instance="b", topic="t", partition="0"}
+        values: 0+10x10
+      - series: kafka_consumergroup_current_offset{instance="a", consumergroup="ahead", topic="t", partition="0"}
+        values: 500x10
+      - series: kafka_consumergroup_current_offset{instance="a", consumergroup="quick", topic="t", partition="0"}
+        values: 9+10x10
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 10m
+        exp_samples:
+          - labels: ALERTS{alertname="KafkaConsumerBeyondLogEnd", alertstate="firing", severity="warning", instance="a", consumergroup="ahead", topic="t"}
+            value: 1
+
   - name: a failed disk
     interval: 1m
     input_series:

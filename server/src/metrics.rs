@@ -83,6 +83,7 @@ pub struct Counters {
     /// By [`AuthenticationResult`].
     authentications: [Counter; 4],
     refused_logins: Counter,
+    unreadable_logins: Counter,
     locked_out: Counter,
 }
 
@@ -124,6 +125,7 @@ impl Counters {
             throttle_ms: Default::default(),
             authentications: Default::default(),
             refused_logins: Counter::default(),
+            unreadable_logins: Counter::default(),
             locked_out: Counter::default(),
         })
     }
@@ -135,6 +137,15 @@ impl Counters {
 
     pub(crate) fn set_refused_logins(&self, count: u64) {
         self.refused_logins.set(count);
+    }
+
+    /// For how many listeners of other nodes the files of this node lack a login.
+    pub(crate) fn unreadable_logins(&self) -> u64 {
+        self.unreadable_logins.get()
+    }
+
+    pub(crate) fn set_unreadable_logins(&self, count: u64) {
+        self.unreadable_logins.set(count);
     }
 
     /// Whether the broker has had no valid password for the other brokers since its start.

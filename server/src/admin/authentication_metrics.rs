@@ -21,6 +21,9 @@ pub(super) fn put_authentications(out: &mut Exposition, counters: &[Arc<Counters
         "Brokers and controllers that have refused the last trial of this node's credentials.";
     let refused: u64 = counters.iter().map(|of_shard| of_shard.refused_logins()).sum();
     out.family(MetricType::Gauge, "millrace_node_logins_refused", help).put(&[], refused as f64);
+    let help = "Logins to other nodes that this node can no longer read from its files.";
+    let unreadable: u64 = counters.iter().map(|of_shard| of_shard.unreadable_logins()).sum();
+    out.family(MetricType::Gauge, "millrace_node_logins_unreadable", help).put(&[], unreadable);
     let help = "Operations on a resource that the authorizer has denied.";
     let denials: u64 = counters.iter().map(|of_shard| of_shard.denials()).sum();
     out.family(MetricType::Counter, "millrace_authorization_denials_total", help)

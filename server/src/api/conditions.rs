@@ -1,9 +1,11 @@
 //! The problems of this broker that no response of Kafka's protocol shows. `health` and the console ask for them with DescribeConfigs.
 
+use std::rc::Rc;
+
 use millrace_engine::io::Env;
 use millrace_engine::shard::call::GetStats;
 
-use super::Broker;
+use super::{Broker, trends};
 
 /// The threshold of the alert `MillraceGroupMemoryAlmostFull`.
 const GROUP_MEMORY_PERCENT_MAX: usize = 80;
@@ -12,7 +14,7 @@ const GROUP_MEMORY_PERCENT_MAX: usize = 80;
 pub(crate) type NodeConditions = Box<dyn Fn() -> Option<Vec<String>>>;
 
 /// A line `name=detail` for each problem. `tools/admin/src/health/conditions.rs` turns the names into findings.
-pub(super) async fn describe<E: Env>(broker: &Broker<E>) -> String {
+pub(super) async fn describe<E: Env>(broker: &Rc<Broker<E>>) -> String {
     let client = &broker.client;
     let calls: Vec<_> = (0..client.shards()).map(|shard| client.call(shard, GetStats)).collect();
     let (mut failed, mut corrupt, mut lost, mut group_bytes) = (0, 0, 0, 0);
@@ -33,5 +35,6 @@ pub(super) async fn describe<E: Env>(broker: &Broker<E>) -> String {
     let rejected = broker.config.tls.contexts.iter().filter(|(_, context)| context.has_failed());
     lines.extend(rejected.map(|(name, _)| format!("rejected-certificates=listener {name}")));
     lines.extend(broker.node_conditions.get().and_then(|get| get()).unwrap_or_default());
+    lines.extend(trends::conditions(broker).await);
     lines.join("\n")
 }

@@ -32,6 +32,7 @@ use super::relay::Reporter;
 use super::sasl::Authenticator;
 use super::share::ShareGroups;
 use super::transactions::TransactionRequests;
+use super::trends::Trends;
 use crate::cluster::forwarding::Controllers;
 use crate::cluster::throttle::ReplicationThrottle;
 use crate::config::BrokerConfig;
@@ -61,6 +62,7 @@ pub struct Broker<E: Env> {
     pub authorizer: Option<Box<dyn Authorizer>>,
     pub(super) audit: AuditLog,
     pub(super) node_logins: NodeLogins,
+    pub(super) trends: RefCell<Trends>,
     /// The controllers of the cluster. `None` in a single node, whose controller is on shard 0.
     pub controllers: Option<Controllers<E>>,
     /// The controller of a quorum, if the handlers serve its listeners and not those of a broker.
@@ -131,6 +133,7 @@ impl<E: Env> Broker<E> {
             authorizer: configured_authorizer(&client, &config),
             audit: AuditLog::default(),
             node_logins: NodeLogins::default(),
+            trends: RefCell::default(),
             activity: if is_watched { Activity::new(client.shards()) } else { Activity::default() },
             started: Clock { monotonic: client.env().now(), wall_ms: client.env().wall_ms() },
             leader_throttle: ReplicationThrottle::of_leader(config.node_id, sent_to_followers),

@@ -30,6 +30,7 @@ mod share;
 pub mod simulated_broker;
 mod stage;
 mod transactions;
+pub(crate) mod trends;
 
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
@@ -44,6 +45,7 @@ mod api_versions;
 mod conditions;
 mod consumer_group_describe;
 mod consumer_group_heartbeat;
+mod controller_logins;
 mod create_acls;
 mod create_delegation_token;
 mod create_partitions;

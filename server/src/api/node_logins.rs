@@ -13,13 +13,15 @@ use millrace_engine::types::NodeId;
 
 use super::authorization::{Operation, Resource};
 use super::describe_configs::state;
-use super::{Broker, RequestContext, on_shard};
+use super::{Broker, RequestContext, controller_logins, on_shard};
 use crate::cluster::connection::{HostPort, NodeErrorCause, broker_address};
 use crate::cluster::login_trial::{Answer, after_restart, try_logins};
 use crate::config::BrokerConfig;
 use crate::config::cluster::NodeSecurity;
 use crate::config::listeners::SecurityProtocol;
-use crate::protocol::messages::describe_configs::DescribeConfigsResponseResource;
+use crate::protocol::messages::describe_configs::{
+    DescribeConfigsResponseConfig, DescribeConfigsResponseResource,
+};
 use crate::protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 
 const LATEST: &str = "millrace.logins.latest";
@@ -29,6 +31,7 @@ const FRESH: &str = "millrace.logins.fresh";
 const TRIED: &str = "tried";
 const REFUSED: &str = "refused";
 const UNKNOWN: &str = "unknown";
+const UNREACHABLE: &str = "unreachable";
 const LOCKED_OUT: &str = "locked.out";
 const UNUSABLE_STORE: &str = "unusable.store";
 const UNUSABLE_LOGIN: &str = "unusable.login";
@@ -38,6 +41,7 @@ const INTERVAL_MS: u64 = 15_000;
 const LOCKED_OUT_INTERVAL_MS: u64 = 2_000;
 /// How many requests may have trials at a time.
 const REQUESTS_MAX: usize = 8;
+const BUSY: &str = "too many checks run at once";
 
 /// Kinds, with the nodes or listeners that they concern.
 type Findings = Vec<(&'static str, String)>;
@@ -50,6 +54,12 @@ pub(super) struct NodeLogins {
     was_admitted: Cell<Option<bool>>,
     /// Each request with a trial holds a reference.
     requests: Rc<()>,
+}
+
+impl NodeLogins {
+    fn admit_request(&self) -> Option<Rc<()>> {
+        (Rc::strong_count(&self.requests) <= REQUESTS_MAX).then(|| Rc::clone(&self.requests))
+    }
 }
 
 fn is_secured(security: &NodeSecurity) -> bool {
@@ -104,6 +114,8 @@ async fn try_all<E: Env>(broker: &Broker<E>) -> Findings {
     let (mut findings, more) = zip(try_brokers(broker, &ids), try_controllers(broker)).await;
     findings.extend(more.into_iter().chain(of_stores));
     findings.extend(read_logins(broker).await);
+    let unreadable = findings.iter().filter(|(kind, _)| *kind == UNUSABLE_LOGIN).count();
+    broker.metrics.counters().set_unreadable_logins(unreadable as u64);
     let previous = broker.node_logins.latest.replace(findings.clone());
     let refusals: Vec<_> = findings.iter().filter(|(kind, _)| *kind == REFUSED).collect();
     broker.metrics.counters().set_refused_logins(refusals.len() as u64);
@@ -124,7 +136,7 @@ async fn try_brokers<E: Env>(broker: &Broker<E>, ids: &[NodeId]) -> Findings {
     let answers = try_logins(env, &security, &addresses).await;
     let was_admitted = &broker.node_logins.was_admitted;
     match ids.iter().zip(&answers).find(|(id, _)| **id == broker.node_id()) {
-        Some((_, Answer::Accepted)) => was_admitted.set(Some(true)),
+        Some((_, Answer::Accepted(_))) => was_admitted.set(Some(true)),
         Some((_, Answer::Refused(NodeErrorCause::Authentication(_)))) => {
             was_admitted.set(was_admitted.get().or(Some(false)));
         }
@@ -152,7 +164,7 @@ async fn try_controllers<E: Env>(broker: &Broker<E>) -> Findings {
 
 /// A silent node is no finding if another one has accepted the same credentials, because it may be switched off.
 fn judge(nodes: Vec<String>, answers: &[Answer]) -> Findings {
-    let is_accepted = answers.contains(&Answer::Accepted);
+    let is_accepted = answers.iter().any(|it| matches!(it, Answer::Accepted(_)));
     let findings = nodes.into_iter().zip(answers).filter_map(|(node, answer)| match answer {
         Answer::Refused(cause) => Some((REFUSED, format!("{node}: {cause}"))),
         Answer::TimedOut if !is_accepted => Some((UNKNOWN, format!("{node} does not answer"))),
@@ -195,11 +207,25 @@ async fn findings<E: Env>(broker: Rc<Broker<E>>, is_fresh: bool) -> Findings {
     if !is_fresh {
         return broker.node_logins.latest.borrow().clone();
     }
-    if Rc::strong_count(&broker.node_logins.requests) > REQUESTS_MAX {
-        return vec![(UNKNOWN, "too many checks run at once".to_owned())];
-    }
-    let _request = Rc::clone(&broker.node_logins.requests);
+    let Some(_request) = broker.node_logins.admit_request() else {
+        return vec![(UNKNOWN, BUSY.to_owned())];
+    };
     Box::pin(try_all(&broker)).await
+}
+
+/// The entries of a controller that runs without a broker.
+async fn of_controller<E: Env>(
+    broker: &Broker<E>,
+    id: NodeId,
+    request: &DescribeConfigsRequest,
+) -> Vec<DescribeConfigsResponseConfig> {
+    let secured = controllers(&broker.config).filter(|(security, _)| is_secured(security));
+    let Some((security, _)) = secured else { return Vec::new() };
+    let Some(_request) = broker.node_logins.admit_request() else {
+        return vec![state(UNREACHABLE, BUSY.to_owned())];
+    };
+    let entries = controller_logins::ask(broker, security, id, request).await;
+    entries.unwrap_or_else(|cause| vec![state(UNREACHABLE, cause)])
 }
 
 /// Answers a request for the findings. Describe on the cluster suffices, as for the rest of `health --restart`.
@@ -210,14 +236,21 @@ pub(super) async fn describe<E: Env>(
 ) -> Option<DescribeConfigsResponse> {
     let [resource] = &request.resources[..] else { return None };
     let [key] = resource.configuration_keys.as_deref()? else { return None };
+    let id: NodeId = resource.resource_name.as_str().parse().ok()?;
     let is_asked = ResourceKind(resource.resource_type) == ResourceKind::BROKER
-        && resource.resource_name.as_str().parse() == Ok(broker.node_id())
+        && (id == broker.node_id() || broker.controller.is_none())
         && [LATEST, FRESH].contains(&key.as_str());
-    if !is_asked || !broker.is_authorized(context, Operation::Describe, Resource::Cluster) {
+    let is_permitted = || {
+        broker.is_authorized(context, Operation::Describe, Resource::Cluster)
+            || (broker.controller.is_some() && broker.may_act_as_broker(&context.peer))
+    };
+    if !is_asked || !is_permitted() {
         return None;
     }
     let (is_fresh, mut configs) = (key.as_str() == FRESH, Vec::new());
-    if has_logins(&broker.config) {
+    if id != broker.node_id() {
+        configs = Box::pin(of_controller(broker, id, request)).await;
+    } else if has_logins(&broker.config) {
         let found = on_shard(broker, 0, move |first| findings(first, is_fresh)).await;
         configs.push(state(TRIED, true.to_string()));
         configs.extend(found.into_iter().map(|(kind, subject)| state(kind, subject)));
@@ -241,9 +274,9 @@ mod tests {
         let kinds = |answers: [Answer; 2]| -> Vec<_> {
             judge(vec![String::new(); 2], &answers).into_iter().map(|it| it.0).collect()
         };
-        assert!(kinds([Answer::TimedOut, Answer::Accepted]).is_empty());
+        assert!(kinds([Answer::TimedOut, Answer::Accepted(0)]).is_empty());
         assert_eq!(kinds([Answer::TimedOut, Answer::Absent]), [UNKNOWN]);
         let refused = Answer::Refused(NodeErrorCause::Tls(String::new()));
-        assert_eq!(kinds([refused, Answer::Accepted]), [REFUSED]);
+        assert_eq!(kinds([refused, Answer::Accepted(0)]), [REFUSED]);
     }
 }

@@ -19,7 +19,7 @@ use millrace_engine::io::Env;
 use millrace_engine::io::network::{SocketOptions, StreamSocket};
 use millrace_engine::metadata::MetadataImage;
 use millrace_engine::metadata::features::METADATA_VERSION;
-use millrace_engine::types::NodeId;
+use millrace_engine::types::{NodeId, Offset};
 
 use super::login::NodeSession;
 use crate::config::cluster::{ClusterConfig, NodeSecurity};
@@ -260,6 +260,8 @@ pub struct NodeConnection<E: Env> {
     offered: BTreeMap<ApiKey, (i16, i16)>,
     features: BTreeMap<String, i16>,
     metadata_version_max: Option<i16>,
+    /// The offset of the node's metadata when the connection was opened, or -1.
+    pub(super) metadata_offset: Offset,
 }
 
 /// Asks a node for its versions. Every node answers it at any time.
@@ -330,6 +332,7 @@ impl<E: Env> NodeConnection<E> {
             offered: BTreeMap::new(),
             features: BTreeMap::new(),
             metadata_version_max: None,
+            metadata_offset: -1,
         };
         let left_ms = deadline.ms_since(env.now()).max(1);
         let response = connection.exchange(&api_versions_request(), left_ms).await;
@@ -354,6 +357,7 @@ impl<E: Env> NodeConnection<E> {
                 self.versions.insert(api, version);
             }
         }
+        self.metadata_offset = response.finalized_features_epoch;
         let levels = response.finalized_features.iter();
         self.features = levels.map(|f| (f.name.to_string(), f.max_version_level)).collect();
         let mut supported = response.supported_features.iter();

@@ -4,6 +4,7 @@
 
 use millrace_engine::io::Env;
 use millrace_engine::io::join_all::join_all;
+use millrace_engine::types::Offset;
 
 use super::connection::{HostPort, NodeConnection, NodeErrorCause};
 use super::login::configured_login;
@@ -17,7 +18,8 @@ const CLIENT_ID: &str = "millrace-login-trial";
 /// How a node has answered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Answer {
-    Accepted,
+    /// With the offset of its metadata.
+    Accepted(Offset),
     /// One side does not accept the certificate or the password of the other.
     Refused(NodeErrorCause),
     /// The node does not run.
@@ -44,7 +46,7 @@ pub(crate) async fn try_logins<E: Env>(
             let connected =
                 NodeConnection::connect_with(env, address, CLIENT_ID, 2 * TIMEOUT_MS, security);
             match connected.await {
-                Ok(_) => Answer::Accepted,
+                Ok(connection) => Answer::Accepted(connection.metadata_offset),
                 Err(error) if error.cause.is_refusal() => Answer::Refused(error.cause),
                 Err(_) => Answer::Absent,
             }

@@ -17,7 +17,7 @@ use super::reports;
 use super::worker::{Job, JobResult, Task, Worker};
 use crate::admin::AdminState;
 use crate::api::relay::Refusal;
-use crate::api::{Broker, RequestError};
+use crate::api::{Broker, RequestError, trends};
 use crate::protocol::ErrorCode;
 
 /// The most jobs that wait for a shard. Each has a blocked thread, so only a stuck shard has that many.
@@ -64,6 +64,9 @@ impl ConsoleQueues {
         broker
             .node_conditions
             .get_or_init(|| Box::new(move || Some(node.get()?.upgrade()?.conditions())));
+        if self.node.get().is_some() {
+            trends::watch(broker);
+        }
         let (queues, client) = (self.clone(), broker.client.clone());
         let worker = Rc::new(Worker::new(Rc::clone(broker)));
         broker.client.env().spawn(async move {

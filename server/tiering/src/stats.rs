@@ -6,6 +6,8 @@ use millrace_engine::types::{Offset, TopicPartition};
 
 /// `health` warns when the list of remote segments takes this part of its memory.
 const CATALOG_WARNING_PERCENT: u64 = 75;
+/// The threshold of the alert `MillraceUploadsBehind`, for each topic.
+const PENDING_BYTES_MAX: u64 = 10_000_000_000;
 
 /// Counters since the start of the process, and the current state.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -65,7 +67,8 @@ impl TieringStats {
                     .missing_objects
                     .problem()
                     .or_else(|| self.request_problem())
-                    .or_else(|| self.memory_problem()),
+                    .or_else(|| self.memory_problem())
+                    .or_else(|| self.backlog_problem()),
                 (0, reads) => Some(format!(
                     "objects were missing or corrupt (reads since the start: {reads})"
                 )),
@@ -82,6 +85,16 @@ impl TieringStats {
             ("checkpoints cannot be written", self.checkpoint_error.as_ref()),
         ];
         errors.into_iter().find_map(|(what, error)| Some(format!("{what}: {}", error?)))
+    }
+
+    fn backlog_problem(&self) -> Option<String> {
+        let mut topics = BTreeMap::<_, u64>::new();
+        for (id, partition) in &self.partitions {
+            let bytes = topics.entry(id.topic_id).or_default();
+            *bytes = bytes.saturating_add(partition.pending_bytes);
+        }
+        let bytes = topics.into_values().max().filter(|it| *it > PENDING_BYTES_MAX)?;
+        Some(format!("uploads are behind ({} GB of one topic wait)", bytes / 1_000_000_000))
     }
 
     fn memory_problem(&self) -> Option<String> {
@@ -146,4 +159,24 @@ pub struct PartitionStats {
     pub pending_bytes: u64,
     /// Whether the last attempt to upload a segment failed.
     pub is_failing: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_engine::types::TopicId;
+
+    use super::*;
+
+    #[test]
+    fn backlog_of_a_topic_is_a_problem() {
+        let mut stats = TieringStats { is_catalog_loaded: true, ..TieringStats::default() };
+        let behind = PartitionStats { pending_bytes: 6_000_000_000, ..PartitionStats::default() };
+        for partition in 0..2 {
+            assert_eq!(stats.problem(), None);
+            stats
+                .partitions
+                .insert(TopicPartition { topic_id: TopicId::default(), partition }, behind);
+        }
+        assert_eq!(stats.problem().unwrap(), "uploads are behind (12 GB of one topic wait)");
+    }
 }

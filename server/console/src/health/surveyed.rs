@@ -28,10 +28,10 @@ pub(super) fn check(host: &Arc<dyn Host>, user: &User, may_read_settings: bool) 
         conditions::check(&states, &mut report);
         quarantine::check(&states, &mut report);
         tiering::check(&states, &mut report);
-        voters::check_at_brokers(survey, &states, &mut report);
+        let quorum = voters::check_at_brokers(survey, &states, &mut report);
         let dirs = survey.ask_each(|_, client| broker_dirs::describe(client, Some(&[])));
         brokers::check_disks(&dirs, &mut report);
-        logins::check(survey, Purpose::Console, &mut report);
+        logins::check(survey, quorum.as_ref(), Purpose::Console, &mut report);
         if may_read_settings {
             rates = idle_rates(survey);
         } else {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use millrace_engine::io::Env;
 use millrace_engine::metadata::MetadataImage;
+use millrace_engine::types::Offset;
 
 use super::super::{Broker, Peer, RequestError, node_logins};
 use crate::cluster::login_trial::{Answer, after_restart, try_logins};
@@ -18,7 +19,7 @@ use crate::protocol::ApiKey;
 const TRIAL_INTERVAL_MS: u64 = 2_000;
 
 /// Lets the leader in if the password of the nodes has changed while this controller was down. The password in its files may be the
-/// outdated one, so it counts only once a controller has accepted it.
+/// outdated one, so it counts only once a controller with newer metadata has accepted it.
 pub(crate) async fn learn_own_password<E: Env>(broker: Rc<Broker<E>>) {
     let env = broker.client.env();
     let controllers = node_logins::controllers(&broker.config).filter(|it| it.0.login.is_some());
@@ -32,10 +33,7 @@ pub(crate) async fn learn_own_password<E: Env>(broker: Rc<Broker<E>>) {
         let security = after_restart(env, security).await;
         let Some(user) = security.login.as_ref().and_then(InitialUser::of_login) else { continue };
         let answers = try_logins(env, &security, &addresses).await;
-        if is_disputed(&answers) && broker.sasl.early_users.take().is_some() {
-            continue;
-        }
-        if answers.contains(&Answer::Accepted) {
+        if is_confirmed(&answers, broker.image().provenance.offset) {
             let mut image = MetadataImage::clone(&broker.image());
             let with_user = env.run_blocking(move || {
                 let users = &mut Arc::make_mut(&mut image.access).credentials;
@@ -44,15 +42,15 @@ pub(crate) async fn learn_own_password<E: Env>(broker: Rc<Broker<E>>) {
                 Arc::new(image)
             });
             broker.sasl.early_users.replace(with_user.await.ok());
+        } else if answers.iter().any(|it| matches!(it, Answer::Refused(_))) {
+            broker.sasl.early_users.take();
         }
     }
 }
 
-/// Whether a password is refused, and accepted at most once. A controller also asks itself, so it would otherwise keep a revoked password
-/// for good that an outdated controller has once accepted.
-fn is_disputed(answers: &[Answer]) -> bool {
-    answers.iter().any(|it| matches!(it, Answer::Refused(_)))
-        && answers.iter().filter(|it| **it == Answer::Accepted).count() <= 1
+/// Whether a controller that knows more than this one accepts a password. Any other may have missed that it was revoked.
+fn is_confirmed(answers: &[Answer], own: Offset) -> bool {
+    answers.iter().any(|it| matches!(it, Answer::Accepted(offset) if *offset > own))
 }
 
 /// Whether the broker's image has the users of the cluster. That of a broker with shards always has.
@@ -110,10 +108,10 @@ mod tests {
     use crate::cluster::connection::NodeErrorCause;
 
     #[test]
-    fn controller_cannot_vouch_for_its_own_password() {
+    fn only_newer_metadata_confirm_a_password() {
         let refused = || Answer::Refused(NodeErrorCause::Tls(String::new()));
-        assert!(is_disputed(&[Answer::Accepted, refused(), Answer::Absent]));
-        assert!(!is_disputed(&[Answer::Accepted, refused(), Answer::Accepted]));
-        assert!(!is_disputed(&[Answer::Accepted, Answer::TimedOut]));
+        assert!(!is_confirmed(&[Answer::Accepted(7), refused(), Answer::Absent], 7));
+        assert!(!is_confirmed(&[Answer::Accepted(7), Answer::Accepted(6), Answer::TimedOut], 7));
+        assert!(is_confirmed(&[refused(), refused(), Answer::Accepted(8)], 7));
     }
 }

@@ -30,7 +30,7 @@ use crate::sasl::server::{Failure, ServerContext, ServerExchange, Step, Verifier
 /// The SASL listeners of one shard.
 pub struct Authenticator {
     listeners: BTreeMap<String, Listener>,
-    /// The users of a controller that has not caught up, with its own password once another controller has accepted that.
+    /// The users of a controller that has not caught up, with its own password once a controller with newer metadata has accepted that.
     early_users: RefCell<Option<Arc<MetadataImage>>>,
 }
 

@@ -2,7 +2,7 @@
 
 use millrace_formats::types::NodeId;
 
-use super::{BROKERS, CERTIFICATES, DISKS, PARTITIONS, quarantine, tiering, voters};
+use super::{BROKERS, CERTIFICATES, DISKS, PARTITIONS, QUORUM, quarantine, tiering, voters};
 use crate::configs::{self, ConfigEntries, ConfigKind, config_value};
 use crate::findings::{Report, Severity};
 use crate::survey::{Responses, Survey};
@@ -82,6 +82,24 @@ fn add(broker: NodeId, line: &str, report: &mut Report) {
             BROKERS,
             "the memory for groups is almost used up, and a full broker refuses new groups",
             "delete unused groups, or raise millrace.group.memory.bytes (docs/use/groups.md#memory)",
+        ),
+        "frequent-elections" => (
+            Severity::Warning,
+            QUORUM,
+            "the active controller changes again and again",
+            "check the network between the controllers, and the disks of their metadata logs",
+        ),
+        "slow-produce" => (
+            Severity::Warning,
+            BROKERS,
+            "more than 1% of the requests of producers take over 0.5 s",
+            "see where the time is spent (docs/reference/metrics.md#stages-of-a-request)",
+        ),
+        "long-rebalances" => (
+            Severity::Warning,
+            BROKERS,
+            "brokers have groups that have been rebalancing for 10 minutes",
+            "find them with `millrace-tools consumer-groups --list --state`; the logs of the brokers name the members that cause it",
         ),
         "readiness" => return add_problem(broker, detail, report),
         // The broker is of a newer release.

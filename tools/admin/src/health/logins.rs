@@ -6,6 +6,7 @@ use millrace_client::request_error::RequestError;
 use millrace_formats::types::NodeId;
 use millrace_protocol::ErrorCode;
 
+use super::voters;
 use crate::configs::{self, ConfigEntries, ConfigKind, config_value};
 use crate::findings::{Report, Severity};
 use crate::quorum::Quorum;
@@ -22,12 +23,31 @@ pub enum Purpose {
     Restart(NodeId),
 }
 
-/// Returns whether any broker has tried logins.
-pub fn check(survey: &mut Survey<'_>, purpose: Purpose, report: &mut Report) -> bool {
+/// Returns whether any broker has tried logins. With a `quorum`, one of them also asks the controllers that run without a broker.
+pub fn check(
+    survey: &mut Survey<'_>,
+    quorum: Option<&Quorum>,
+    purpose: Purpose,
+    report: &mut Report,
+) -> bool {
     let mut responses = survey.ask_each(|id, client| describe(client, id, purpose));
     // Other checks report these.
     responses.retain(|id, _| survey.is_reachable(*id));
+    let relay = responses.iter().find(|(_, it)| it.as_ref().is_ok_and(has_tried)).map(|it| *it.0);
+    if let Some((relay, quorum)) = relay.zip(quorum) {
+        for controller in voters::separate_controllers(survey, quorum) {
+            let mut relayed = survey.ask_each(|id, client| match id == relay {
+                true => describe(client, controller, purpose),
+                false => Ok(Vec::new()),
+            });
+            responses.extend(relayed.remove(&relay).map(|it| (controller, it)));
+        }
+    }
     judge(&responses, purpose, report)
+}
+
+fn has_tried(entries: &ConfigEntries) -> bool {
+    config_value(entries, "tried").is_some()
 }
 
 /// Like [`check`], for a client of the controllers.
@@ -99,10 +119,45 @@ fn judge(responses: &Responses<ConfigEntries>, purpose: Purpose, report: &mut Re
                         .item(format!("node {id}: listener {subject}"))
                         .remedy("correct sasl.jaas.config, the JAAS file or the file of the config provider, or the node will not start again");
                 }
+                "unreachable" => {
+                    let severity = match purpose == Purpose::Restart(*id) {
+                        true => Severity::CheckFailed,
+                        false => Severity::NotChecked,
+                    };
+                    report
+                        .add(severity, LOGINS, "a broker cannot ask controllers about their logins")
+                        .item(format!("controller {id}: {subject}"))
+                        .remedy("run `millrace-tools health` with --bootstrap-controller");
+                }
                 "unknown" => report.fail(LOGINS, format!("node {id}: {subject}")),
                 _ => {}
             }
         }
     }
-    responses.values().flatten().any(|it| config_value(it, "tried").is_some())
+    responses.values().flatten().any(has_tried)
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_protocol::messages::describe_configs::DescribeConfigsResponseConfig;
+
+    use super::*;
+    use crate::findings::Status;
+
+    #[test]
+    fn controller_that_cannot_be_asked_is_unknown_and_blocks_only_its_own_restart() {
+        let entry =
+            DescribeConfigsResponseConfig { name: "unreachable".into(), ..Default::default() };
+        let responses = Responses::from([(7, Ok(vec![entry]))]);
+        for (purpose, has_failed) in
+            [(Purpose::Health, false), (Purpose::Restart(8), false), (Purpose::Restart(7), true)]
+        {
+            let mut report = Report::default();
+            judge(&responses, purpose, &mut report);
+            assert_eq!(
+                (report.status(), report.has(Severity::CheckFailed)),
+                (Status::Unknown, has_failed)
+            );
+        }
+    }
 }

@@ -50,21 +50,29 @@ pub fn check_at_controllers(result: Result<Quorum, RequestError>, report: &mut R
     check(&quorum, controllers.collect(), report);
 }
 
-/// Checks the quorum as brokers describe it. They do not list the controllers.
+/// Checks the quorum as brokers describe it, and returns it. They do not list the controllers.
 pub fn check_at_brokers(
     survey: &mut Survey<'_>,
     states: &Responses<ConfigEntries>,
     report: &mut Report,
-) {
-    let Some(quorum) = found(survey.quorum(), report) else { return };
-    let is_separate =
-        |id: &NodeId| survey.metadata.node(*id).is_none() && !survey.fenced.contains(id);
-    let mut controllers: BTreeSet<_> = running_observers(&quorum).filter(is_separate).collect();
+) -> Option<Quorum> {
+    let quorum = found(survey.quorum(), report)?;
+    let mut controllers = separate_controllers(survey, &quorum);
     for (id, entries) in states.iter().filter(|(id, _)| !is_voter(&quorum, **id)) {
         let roles = report.or_fail(QUORUM, entries.as_ref()).and_then(|it| config_value(it, ROLES));
         controllers.extend(roles.is_some_and(|it| it.contains("controller")).then_some(*id));
     }
     check(&quorum, controllers, report);
+    Some(quorum)
+}
+
+/// The controllers that are in sync, and run without a broker.
+pub(super) fn separate_controllers(survey: &Survey<'_>, quorum: &Quorum) -> BTreeSet<NodeId> {
+    let voters = quorum.log.current_voters.iter().filter(|it| is_in_sync(quorum, it));
+    let running = voters.map(|it| it.replica_id).chain(running_observers(quorum));
+    running
+        .filter(|id| survey.metadata.node(*id).is_none() && !survey.fenced.contains(id))
+        .collect()
 }
 
 fn is_voter(quorum: &Quorum, id: NodeId) -> bool {

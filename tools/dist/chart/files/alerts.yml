@@ -189,6 +189,20 @@ groups:
           summary: "{{ $labels.consumergroup }} does not read partition {{ $labels.partition }} of {{ $labels.topic }}"
           description: The partition has unread records, but the group has not committed an offset for 15 minutes.
 
+      - alert: KafkaConsumerBeyondLogEnd
+        # The commit is an earlier one, because brokers are not scraped at the same moment.
+        expr: >-
+          count by (instance, consumergroup, topic) (
+            kafka_consumergroup_current_offset offset 2m
+            > on (cluster, namespace, job, topic, partition) group_left ()
+            max by (cluster, namespace, job, topic, partition) (kafka_topic_partition_current_offset)
+          )
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.consumergroup }} has committed offsets beyond the end of {{ $labels.topic }}"
+          description: The group can miss new records. Find out whether the log was truncated, then stop the consumers and reset their offsets.
+
       - alert: KafkaConsumerGroupRebalancing
         # A change between these states must not restart the 10 minutes.
         expr: >-
@@ -390,6 +404,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot log in to other nodes"
           description: Only open connections work, so restart no node. millrace-tools health names the cause.
+
+      - alert: MillraceNodeLoginUnreadable
+        expr: millrace_node_logins_unreadable > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot read its own login"
+          description: It will not start again. Correct sasl.jaas.config, the JAAS file or the file of the config provider.
 
       - alert: MillraceMetricsTruncated
         expr: millrace_metrics_truncated == 1

@@ -127,7 +127,7 @@ impl HealthArgs {
         let configs = survey.broker_configs();
         let states = conditions::describe(survey);
         conditions::check(&states, report);
-        voters::check_at_brokers(survey, &states, report);
+        let quorum = voters::check_at_brokers(survey, &states, report);
         survey.check_hidden_topics(&dirs, PARTITIONS, report);
         let topics: Vec<_> = survey.metadata.topics.keys().cloned().collect();
         let throttled_topics = partitions::check(survey, &topics, report);
@@ -138,7 +138,9 @@ impl HealthArgs {
         if !self.skip.contains(&Optional::Certificates) {
             checks.extend(certificates::check(survey, &configs, report).then_some(CERTIFICATES));
         }
-        checks.extend(logins::check(survey, Purpose::Health, report).then_some(LOGINS));
+        checks.extend(
+            logins::check(survey, quorum.as_ref(), Purpose::Health, report).then_some(LOGINS),
+        );
         if !self.skip.contains(&Optional::Groups) {
             groups::check(survey, self.lag_limits(), report);
             checks.push(GROUPS);

@@ -86,17 +86,16 @@ impl Restart {
     ) -> Result<(), CommandError> {
         let id = self.id;
         let is_broker = survey.metadata.node(id).is_some() || survey.fenced.contains(&id);
-        let has_logins = logins::check(survey, Purpose::Restart(id), report);
         if is_broker {
+            logins::check(survey, None, Purpose::Restart(id), report);
             self.check_partitions(survey, report);
-        } else if has_logins {
-            let message = "brokers cannot check the password and the certificates of a controller";
-            report
-                .add(Severity::NotChecked, logins::LOGINS, message)
-                .remedy("use --bootstrap-controller");
         }
         // A broker needs the quorum too, which moves its leaders.
-        match voters::found(survey.quorum(), report) {
+        let quorum = voters::found(survey.quorum(), report);
+        if !is_broker {
+            logins::check(survey, quorum.as_ref(), Purpose::Restart(id), report);
+        }
+        match quorum {
             Some(quorum) if !is_broker && !self.is_in(&quorum) => return self.unknown(),
             Some(quorum) => self.check_quorum(quorum, &mut || survey.quorum(), report),
             None if !is_broker => report.fail(QUORUM, format!("node {id} is not a known broker")),

@@ -28,7 +28,8 @@ fn node_keeps_its_password_until_it_is_refused_and_then_reads_the_new_one() {
         let works_now_and_after_restart = async || {
             let restarted = after_restart(env, &security).await;
             let now = try_logins(env, &security, &address).await;
-            [now, try_logins(env, &restarted, &address).await].map(|it| it == [Answer::Accepted])
+            [now, try_logins(env, &restarted, &address).await]
+                .map(|it| matches!(it[..], [Answer::Accepted(_)]))
         };
         assert_eq!(works_now_and_after_restart().await, [true, true]);
 
@@ -51,7 +52,7 @@ fn node_keeps_its_password_until_it_is_refused_and_then_reads_the_new_one() {
 
         fs::remove_dir_all(&dir).unwrap();
         let failures = client.authentications(AuthenticationResult::Failed);
-        assert_eq!(try_logins(env, &security, &address).await, [Answer::Accepted]);
+        assert!(matches!(try_logins(env, &security, &address).await[..], [Answer::Accepted(_)]));
         assert_eq!(client.authentications(AuthenticationResult::Failed), failures);
     });
 }

@@ -22,7 +22,7 @@ class Bucket(ThreadingHTTPServer):
         self.settings = object_store.bucket_at(f"http://127.0.0.1:{self.server_port}") | object_store.KEYS
         self.objects: dict[str, bytes] = {}
         self.delay_seconds, self.is_throttling, self.has_conditions = 0.0, False, True
-        self.denies_downloads = self.denies_deletions = False
+        self.denies_downloads = self.denies_deletions = self.denies_checkpoints = False
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def handle_error(self, request, client_address):
@@ -78,7 +78,9 @@ class _Handler(BaseHTTPRequestHandler):
     def do_PUT(self):
         content, old = self.body(), self.server.objects.get(self.key())
         conflicts = old is not None and ("If-None-Match" in self.headers or self.headers["If-Match"] not in (None, _tag(old)))
-        if conflicts and self.server.has_conditions:
+        if self.key().endswith(".checkpoint") and self.server.denies_checkpoints:
+            self.answer(403, DENIED)
+        elif conflicts and self.server.has_conditions:
             self.answer(412)
         else:
             self.server.objects[self.key()] = content

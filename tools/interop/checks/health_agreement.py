@@ -1,6 +1,8 @@
 """`health`, the console and the alerts agree about problems that the troubleshooting page does not list."""
 
 import re
+import struct
+import threading
 import time
 
 from check import FRESH, Context, check, expect
@@ -12,13 +14,15 @@ from provision import ROOT
 
 from . import confluent, health_command, wire
 from .controllers import SETTINGS, three_nodes
-from .health_views import expect_agreement, table, watched
+from .health_views import expect_agreement, samples, table, watched
 from .monitoring import FILES
 from .release_client import Client
 from .tiered_operations import QUICK, TIERED
 
 ONLY = {"stage": FRESH, "targets": ("millrace",)}
 OPTIONS = {**ONLY, "needs": ("venv", "prometheus"), "seconds": 240}
+WITH_DISK = OPTIONS | {"needs": (*OPTIONS["needs"], "loop")}
+JOIN_GROUP = 11
 MANUAL_JOIN = SETTINGS | {"controller.quorum.auto.join.enable": "false"}
 
 
@@ -117,7 +121,42 @@ def denying_store(context: Context) -> None:
         expect_agreement(broker, status="healthy")
 
 
-@check("health: all views report the hanging disk of a single node", **OPTIONS | {"needs": (*OPTIONS["needs"], "loop")}, long=True)
+@check("health: all views report a store that denies checkpoints, until it allows them", **OPTIONS)
+def failing_checkpoints(context: Context) -> None:
+    bucket = Bucket()
+    with watched(context.fresh(SETTINGS | bucket.settings | QUICK)) as broker, Client(broker) as client:
+        def count(what: str) -> float:
+            return next(float(value) for name, _, value in samples(broker) if name == f"millrace_tiering_{what}_total")
+        bucket.denies_checkpoints = True
+        client.create("orders", configs=TIERED.items())
+        # The alert needs a history, in which only the errors rise.
+        expect_agreement(broker, "checkpoints cannot be written", status="warnings", has_alerts=False)
+        written, errors = count("checkpoints"), count("checkpoint_errors")
+        confluent.until(lambda: count("checkpoint_errors") > errors, "the errors do not rise", 60)
+        expect(count("checkpoints") == written, "a denied checkpoint counts as written")
+        bucket.denies_checkpoints = False
+        expect_agreement(broker, status="healthy")
+
+
+@check("health: all views report frequent elections", **OPTIONS, long=True)
+def frequent_elections(context: Context) -> None:
+    cluster = Cluster(context.work, brokers=1, overrides=SETTINGS, controller_kind="millrace")
+    nodes, finding = [watched(node) for node in cluster.nodes[::-1]], "changes again and again"
+
+    def is_reported_after_an_election() -> bool:
+        leader = cluster.active_controller()
+        health_command.restart(cluster.bootstrap, leader.id, "--wait=60", code=0)
+        leader.stop()
+        leader.start()
+        return finding in health_command.findings(health_command.report("health", "--bootstrap-server", cluster.bootstrap))
+    with cluster:
+        expect(not is_reported_after_an_election(), "a single restart is reported")
+        confluent.until(is_reported_after_an_election, "health does not notice the elections", 150)
+        # The alert needs a history.
+        expect_agreement(nodes, finding, status="warnings", has_alerts=False)
+
+
+@check("health: all views report the hanging disk of a single node", **WITH_DISK, long=True)
 def hanging_disk(context: Context) -> None:
     with (LoopDisk(context.work, "ext4", 256) as disk, watched(context.fresh(SETTINGS | {"log.dirs": disk.path / "data"})) as broker,
           Client(broker) as client):
@@ -130,3 +169,27 @@ def hanging_disk(context: Context) -> None:
         finally:
             disk.thaw()
         expect_agreement(broker, status="healthy")
+
+
+@check("health: ten minutes of slow writes and of a rebalance are reported", **WITH_DISK | {"seconds": 1000}, long=True)
+def lasting_problems(context: Context) -> None:
+    texts, timeout_ms = ("take over 0.5 s", "rebalancing for 10 minutes"), 1_500_000
+    with (LoopDisk(context.work, "ext4", 256) as disk,
+          watched(context.fresh(SETTINGS | {"log.dirs": disk.path / "data", "millrace.shards": 3})) as broker, Client(broker) as client):
+        client.create("orders")
+        client.create("idle")
+        client.commit("stuck", "idle", 0, 0)
+        # The only member never sends its assignment.
+        join = wire.string("stuck") + struct.pack(">ii", timeout_ms, timeout_ms) + wire.string("") + wire.string("other")
+        client.succeed(JOIN_GROUP, 2, join + wire.array([wire.string("any") + bytes(4)]), lambda data: wire.Reader(data).take("ih")[1:])
+
+        def are_reported_after_a_slow_write() -> bool:
+            disk.freeze()
+            threading.Timer(2, disk.thaw).start()
+            client.produce("orders", wire.batch([b"order"]))
+            time.sleep(15)
+            found = health_command.findings(health_command.report("health", "--bootstrap-server", broker.bootstrap))
+            return all(text in found for text in texts)
+        confluent.until(are_reported_after_a_slow_write, f"health does not report {texts}", 800)
+        # The alert of the latency needs a history.
+        expect_agreement(broker, *texts, status="warnings", has_alerts=False)

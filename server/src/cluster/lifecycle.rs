@@ -280,7 +280,11 @@ impl<E: Env> Member<E> {
         let mut last_logged = String::new();
         loop {
             let reason = match self.try_register().await? {
-                Ok(epoch) => return Ok(epoch),
+                Ok(epoch) => match self.begin_session(epoch).await {
+                    // A broker that is stopped now needs the epoch to record a clean shutdown.
+                    Err(reason) if self.check_running().is_ok() => reason,
+                    _ => return Ok(epoch),
+                },
                 Err(reason) => reason,
             };
             self.check_running()?;
@@ -329,8 +333,7 @@ impl<E: Env> Member<E> {
                 "it is not authorized; allow its principal ClusterAction on the cluster, or add it to super.users of \
                  the controllers",
             )),
-            Some(code) => Ok(Err(Retry::Other(format!("the controller returned {}", code.name())))),
-            None => Ok(Err(Retry::Other(format!("error {}", response.error_code)))),
+            _ => Ok(Err(Retry::from_code(response.error_code))),
         }
     }
 
@@ -400,6 +403,15 @@ enum Retry {
     Duplicate,
     #[error("{0}")]
     Other(String),
+}
+
+impl Retry {
+    fn from_code(code: i16) -> Self {
+        Self::Other(match ErrorCode::from_code(code) {
+            Some(code) => format!("the controller returned {}", code.name()),
+            None => format!("error {code}"),
+        })
+    }
 }
 
 #[cfg(test)]

@@ -102,6 +102,34 @@ fn registration_waits_until_the_old_session_has_ended() {
 }
 
 #[test]
+fn registration_that_is_replaced_before_its_first_heartbeat_is_repeated() {
+    let registered = on_shard(|env| async move {
+        let epoch = Cell::new(4);
+        let controller = start_node(&env, move |header, mut reader| match header.api {
+            ApiKey::Fetch => response_frame(header, &leader_of(None)).ok(),
+            ApiKey::BrokerRegistration => {
+                epoch.set(epoch.get() + 1);
+                let response =
+                    BrokerRegistrationResponse { broker_epoch: epoch.get(), ..Default::default() };
+                response_frame(header, &response).ok()
+            }
+            _ => {
+                let request = BrokerHeartbeatRequest::decode(header.version, &mut reader).unwrap();
+                assert!(request.want_fence);
+                let is_replaced = request.broker_epoch != 6;
+                let error = if is_replaced { ErrorCode::StaleBrokerEpoch } else { ErrorCode::None };
+                let response =
+                    BrokerHeartbeatResponse { error_code: error.code(), ..Default::default() };
+                response_frame(header, &response).ok()
+            }
+        });
+        let (member, _shutdown) = member(&env, controller.await, 60_000);
+        member.register().await
+    });
+    assert_eq!(registered, Ok(6));
+}
+
+#[test]
 fn final_errors_name_the_cause_and_the_remedy() {
     for (answer, expected) in [
         (&[ErrorCode::InconsistentClusterId], "belong to cluster mine"),

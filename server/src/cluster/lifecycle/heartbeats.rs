@@ -7,7 +7,7 @@ use millrace_engine::metadata::MetadataImage;
 use millrace_engine::metadata::broker_config::BrokerOverrides;
 use millrace_engine::types::{Offset, Uuid};
 
-use super::Member;
+use super::{Member, Retry};
 use crate::cluster::connection::NodeErrorCause;
 use crate::cluster::full_disk::is_needed_for_uploads;
 use crate::cluster::polling::next_poll;
@@ -55,6 +55,19 @@ impl<E: Env> Member<E> {
             offline_log_dirs: self.log_dirs(true),
             logs_version: self.logs.version(),
             has_recorded_epoch: self.client.signals().recorded_epoch.get() >= 0,
+        }
+    }
+
+    /// Sends the first heartbeat of a registration. Until then the broker has no session, so a delayed request of its previous process can
+    /// replace the registration. The broker must not use or record `broker_epoch` before this has succeeded.
+    pub(super) async fn begin_session(&self, broker_epoch: i64) -> Result<(), Retry> {
+        let request = BrokerHeartbeatRequest { broker_epoch, ..self.heartbeat(&self.status()) };
+        let response = self.controllers.call(&request).await;
+        let response = response.map_err(|error| Retry::Other(error.to_string()))?;
+        match ErrorCode::from_code(response.error_code) {
+            Some(ErrorCode::None) => Ok(()),
+            Some(ErrorCode::StaleBrokerEpoch) => Err(Retry::Duplicate),
+            _ => Err(Retry::from_code(response.error_code)),
         }
     }
 

@@ -16,6 +16,7 @@ use millrace_engine::io::Env;
 use millrace_engine::io::sim::{Fault, FaultRule, OpKind, Sim, SimEnv, TreeCopy, Wire};
 use millrace_engine::limits::WAL_FILE_BYTES;
 use millrace_engine::log::meta_properties::{META_PROPERTIES, MetaProperties};
+use millrace_engine::log::partition_metadata::{LogChange, PARTITION_METADATA, PartitionMetadata};
 use millrace_engine::metadata::broker_config::FixedBrokerConfig;
 use millrace_engine::record::control::VoterKey;
 use millrace_engine::shard::log_dir_moves::MovePartition;
@@ -314,13 +315,17 @@ impl Machine {
         Some(VoterKey { id: self.id, directory_id })
     }
 
-    /// Returns the base offset of the first segment in the directory of a partition, unless that belongs to an earlier topic.
+    /// Returns the base offset of the first segment in the directory of a partition, unless that belongs to an earlier topic. The
+    /// segments that a pending restart of the log has not removed yet do not count, because recovery would remove them too.
     pub fn first_segment(&self, name: &str, topic_id: TopicId) -> Option<Offset> {
         self.log_dirs.iter().find_map(|log_dir| {
             let dir = Path::new(log_dir).join(name);
             let mut files = self.sim.copy_tree(&dir);
-            let metadata = files.remove(&dir.join("partition.metadata"))??.written_bytes();
-            let is_own = String::from_utf8_lossy(&metadata).contains(&topic_id.to_string());
+            let metadata = files.remove(&dir.join(PARTITION_METADATA))??.written_bytes();
+            let metadata =
+                PartitionMetadata::from_text(&String::from_utf8_lossy(&metadata)).ok()?;
+            let is_own = metadata.topic_id == topic_id
+                && !matches!(metadata.pending_change, Some(LogChange::Restart { .. }));
             let mut names = files.keys().filter_map(|path| path.file_name()?.to_str());
             names.find_map(|name| name.strip_suffix(".log")?.parse().ok()).filter(|_| is_own)
         })

@@ -24,7 +24,7 @@ use crate::output::Output;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the other voters have for a sign of life, and how often the leader is asked for it. Kafka's idle voters fetch every 500 ms.
-const VOTER_WAIT: Duration = Duration::from_secs(2);
+const VOTER_WAIT: Duration = Duration::from_secs(3);
 const VOTER_POLL_INTERVAL: Duration = Duration::from_millis(40);
 const WAIT_REMEDY: &str = "start the other nodes, and wait until they are in sync (--wait SECONDS)";
 
@@ -41,6 +41,23 @@ struct Replicas {
     required: usize,
     /// Those that are in sync, without the node to restart.
     remaining: usize,
+}
+
+/// The times of each voter's last fetch in successive descriptions of the quorum.
+#[derive(Default)]
+struct Fetches(BTreeMap<NodeId, BTreeSet<i64>>);
+
+impl Fetches {
+    fn note(&mut self, voters: &[Replica]) {
+        for voter in voters {
+            self.0.entry(voter.replica_id).or_default().insert(voter.last_fetch_timestamp);
+        }
+    }
+
+    /// The time has to change twice, because Kafka also advances it when it completes the waiting fetch of a voter that has died.
+    fn is_alive(&self, voter: NodeId) -> bool {
+        self.0.get(&voter).is_some_and(|times| times.len() > 2)
+    }
 }
 
 impl Restart {
@@ -204,12 +221,12 @@ impl Restart {
         if quorum.log.current_voters.iter().all(|it| it.replica_id != self.id) {
             return;
         }
-        let fetches = quorum.log.current_voters.iter().map(|it| it.last_fetch_timestamp);
-        let (began, deadline) = (fetches.max().unwrap_or_default(), now() + VOTER_WAIT);
+        let (mut fetches, deadline) = (Fetches::default(), now() + VOTER_WAIT);
         loop {
+            fetches.note(&quorum.log.current_voters);
             let is_alive = |it: &&Replica| {
                 it.replica_id == quorum.log.leader_id
-                    || (it.last_fetch_timestamp > began && quorum.is_in_sync(it))
+                    || (fetches.is_alive(it.replica_id) && quorum.is_in_sync(it))
             };
             let others = quorum.log.current_voters.iter().filter(|it| it.replica_id != self.id);
             let silent: Vec<_> = others.clone().filter(|it| !is_alive(it)).collect();
@@ -228,6 +245,9 @@ impl Restart {
             }
             sleep(VOTER_POLL_INTERVAL);
             let Some(next) = voters::found(describe(), report) else { return };
+            if next.log.leader_epoch != quorum.log.leader_epoch {
+                fetches = Fetches::default();
+            }
             quorum = next;
         }
     }
@@ -260,6 +280,16 @@ impl Replicas {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn completion_of_a_waiting_fetch_is_no_sign_of_life() {
+        let mut fetches = Fetches::default();
+        let alive = [100, 400, 400, 900].map(|last_fetch_timestamp| {
+            fetches.note(&[Replica { replica_id: 3, last_fetch_timestamp, ..Default::default() }]);
+            fetches.is_alive(3)
+        });
+        assert_eq!(alive, [false, false, false, true]);
+    }
 
     #[test]
     fn downtime_is_accepted_only_where_waiting_cannot_avoid_it() {

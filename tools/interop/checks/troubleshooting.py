@@ -1,14 +1,15 @@
 """Each entry of docs/operate/troubleshooting.md has a check that causes it. They are in the modules `troubleshooting_*`."""
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 
 from check import FRESH, Context, check, expect
 from provision import ROOT
 
 from target import Broker
 
-from . import confluent, wire
+from . import commands, confluent, wire
 from .controllers import SETTINGS, TOPIC, output
 from .health_views import watched
 from .release_client import Client
@@ -48,6 +49,20 @@ class Scene:
             expect(is_logged or is_running, f"the node has ended without `{message}`:\n{nodes[0].log_tail()}")
             return is_logged
         confluent.until(has_appeared, lambda: f"`{message}` is not logged:\n{nodes[0].log_tail()}", 120)
+
+    def shows(self, response: str) -> None:
+        """Requires the next message in what a client has received."""
+        message = self.messages.pop(0)
+        expect(message in response, f"the response lacks `{message}`: {response}")
+
+    @contextmanager
+    def running(self, command: str, *arguments: str) -> Iterator[None]:
+        """Runs a command of millrace-tools in the background, and kills it at the end."""
+        with commands.Running(self.context, command, command, *arguments).process as process:
+            try:
+                yield
+            finally:
+                process.kill()
 
     def refuses(self, node: Broker) -> None:
         """Starts a node, which has to log the next message and fail."""

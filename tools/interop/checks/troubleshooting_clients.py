@@ -1,5 +1,6 @@
-"""Causes the entries of the troubleshooting page about clients and resources."""
+"""Causes the entries of the troubleshooting page about clients, resources, queues and the console."""
 
+import base64
 import resource
 import socket
 import struct
@@ -9,11 +10,13 @@ import kafka_node
 from check import expect
 from client import run
 from cluster import storage_tool
+from console_api import Console, refused
 from credentials import Authority
 
-from . import wire
-from .health_views import expect_agreement, firing_alerts
+from . import commands, confluent, share_workers, wire
+from .health_views import ADMIN, expect_agreement, firing_alerts
 from .release_client import Client
+from .secured import jaas
 from .supervision import FrozenThread, shard_threads
 from .troubleshooting import TOPIC, Scene, stages
 
@@ -112,3 +115,35 @@ def stuck_shard(scene: Scene) -> None:
             run([storage_tool(), "health", "--bootstrap-server", broker.bootstrap], seconds=120, code=1)
             expect("MillraceDown" in firing_alerts([broker]), "no alert fires")
         expect_agreement(broker, status="healthy")
+
+
+@stages("cannot write dead letters", "dead letters lack the key and the value", long=True)
+def missing_and_small_dead_letter_topic(scene: Scene) -> None:
+    context, topic = scene.context, share_workers.DEAD_LETTERS
+    with scene.broker(share_workers.SETTINGS) as broker:
+        confluent.create(context, TOPIC)
+        confluent.produce(context, TOPIC, [(0, "x" * 10_000)])
+        share_workers.enable_dead_letters(context)
+        commands.command(context, "configs", "--group", "workers", "--alter", "--add-config",
+                         f"share.auto.offset.reset=earliest,errors.deadletterqueue.topic.name={topic},errors.deadletterqueue.copy.record.enable=true")
+        commands.command(context, "topics", "--delete", "--topic", topic)
+        with scene.running("console-share-consumer", "--topic", TOPIC, "--group", "workers", "--reject"):
+            scene.logs(broker)
+            confluent.create(context, topic, config={"errors.deadletterqueue.group.enable": "true", "max.message.bytes": "2000"})
+            scene.logs(broker)
+
+
+@stages("The console accepts only browsers on the broker's own machine", "The console does not answer under this host name",
+        "These credentials give access to the metrics, but not to the console", "console login refused", long=True)
+def refused_browsers(scene: Scene) -> None:
+    def open_console(settings: dict, headers: dict) -> None:
+        with scene.broker(settings) as broker:
+            scene.shows(Console(broker.overrides[ADMIN]).request("/console/api/v1/overview", headers=headers).body.decode())
+
+    open_console({}, {"X-Forwarded-For": "192.0.2.1"})
+    open_console({}, {"Host": "console.test"})
+    open_console({"millrace.admin.users": "prometheus:secret"}, {"Authorization": f"Basic {base64.b64encode(b'prometheus:secret').decode()}"})
+    sasl = {"listener.security.protocol.map": "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT", "sasl.enabled.mechanisms": "PLAIN",
+            "listener.name.plaintext.plain.sasl.jaas.config": jaas("PLAIN", user_alice="secret")}
+    with scene.broker(sasl) as broker:
+        scene.logs(broker, during=lambda: refused(Console(broker.overrides[ADMIN]).log_in, "alice", "mistyped"))

@@ -1,4 +1,4 @@
-"""Causes the entries of the troubleshooting page about clusters, and requires their findings."""
+"""Causes the entries of the troubleshooting page about clusters and controllers, and requires their findings."""
 
 import shutil
 import socket
@@ -6,12 +6,12 @@ import struct
 
 import object_store
 from client import run
-from cluster import Cluster, Node, storage_tool
+from cluster import Cluster, Node, random_id, storage_tool
 from loop_disk import LoopDisk
 
 from . import confluent, wire
 from .cluster_members import Candidate
-from .controllers import SHORT_SESSIONS, create_topic, start_with_records, three_nodes, wait_for_replicas, write
+from .controllers import METADATA, SHORT_SESSIONS, create_topic, start_with_records, three_nodes, wait_for_replicas, write
 from .health_views import expect_agreement, watched
 from .release_client import TOPIC_RESOURCE, Client
 from .secured import AUTHORIZER
@@ -199,3 +199,47 @@ def transaction_aborted_by_hand(scene: Scene) -> None:
         client.succeed(WRITE_TXN_MARKERS, 1, markers, lambda data: last_error(data[:-4]), flexible=True)
         commit_transaction(client, (producer, epoch), 1)
         scene.logs(broker)
+
+
+@stages("a cluster begins when all of its controllers run", "the quorum of the controllers has no leader", "cannot reach the controller at", long=True)
+def missing_voters(scene: Scene) -> None:
+    with three_nodes(scene.context) as cluster:
+        first = cluster.nodes[0]
+        first.launch()
+        scene.logs(first)
+        first.kill()
+        cluster.start()
+        cluster.kill()
+        first.launch()
+        scene.logs(first)
+        scene.logs(first)
+
+
+@stages("this controller belongs to cluster", "Start the other controllers. When they have a leader", "no controller has a metadata log", long=True)
+def controllers_without_their_metadata(scene: Scene) -> None:
+    with three_nodes(scene.context) as cluster:
+        first, _, third = cluster.nodes
+        start_with_records(scene.context, 3)
+        third.kill()
+        shutil.rmtree(third.data)
+        third.overrides["millrace.cluster.id"] = random_id()
+        scene.refuses(third)
+        del third.overrides["millrace.cluster.id"]
+        cluster.kill()
+        state = first.data / METADATA / "millrace-quorum"
+        state.write_bytes(bytes(state.stat().st_size))
+        scene.refuses(first)
+        for node in cluster.nodes:
+            shutil.rmtree(node.data / METADATA, ignore_errors=True)
+            node.launch()
+        scene.logs(*cluster.nodes)
+
+
+@stages("cannot create a topic on demand", "cannot change the offsets of a share group", long=True)
+def too_few_brokers_for_a_queue(scene: Scene) -> None:
+    cluster, (broker, _) = new_cluster(scene, 1, {"share.coordinator.state.topic.replication.factor": 3, "offsets.topic.replication.factor": 1})
+    with cluster:
+        create_topic(scene.context, TOPIC, 1)
+        with scene.running("console-share-consumer", "--topic", TOPIC, "--group", "workers"):
+            scene.logs(broker)
+            scene.logs(broker)

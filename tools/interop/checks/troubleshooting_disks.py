@@ -1,17 +1,22 @@
-"""Causes the entries of the troubleshooting page about disks and records, and requires their findings."""
+"""Causes the entries of the troubleshooting page about disks, records and tiered storage, and requires their findings."""
 
 import os
 import shutil
+import socket
 from pathlib import Path
 
+import object_store
+from client import run
+from cluster import storage_tool
 from loop_disk import LoopDisk
 
 from target import Broker
 
-from . import confluent, wire
+from . import commands, confluent, wire
 from .corruption import flip_bit
 from .health_views import expect_agreement
 from .release_client import TOPIC_RESOURCE, Client
+from .tiered_operations import QUICK, TIERED, fill
 from .troubleshooting import TOPIC, Scene, stages
 
 UNSERVED = "replicas that they cannot serve"
@@ -112,3 +117,40 @@ def corrupt_derived_files(scene: Scene) -> None:
             file.write_bytes(content[:-1] + bytes([content[-1] ^ 1]))
             scene.logs(broker)
         expect_agreement(broker, status="healthy")
+
+
+@stages("TIERED STORAGE IS OFF", "Tiered Storage functionality is disabled in the broker", "tiered storage does not work",
+        "records stay on local disks for now", long=True)
+def unusable_store(scene: Scene) -> None:
+    store = object_store.directory(scene.work / "store")
+    with scene.broker(store | {"rsm.config.encryption.enabled": "true"}) as broker:
+        scene.logs(broker)
+        scene.shows("".join(commands.command(scene.context, "topics", "--create", "--topic", TOPIC, "--config", "remote.storage.enable=true", code=1)))
+    (scene.work / "store").rmdir()
+    scene.warns(scene.broker(store))
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        # Without keys, the broker would look for the credentials of the machine.
+        keys = {"rsm.config.storage.aws.access.key.id": "unused", "rsm.config.storage.aws.secret.access.key": "unused"}
+        scene.warns(scene.broker(keys | object_store.bucket_at(f"http://127.0.0.1:{closed.getsockname()[1]}")))
+
+
+@stages("cannot read from remote storage", "but this broker has no store that it can use",
+        "this broker uploads and deletes no segments of tiered topics", "this broker uploads and deletes no remote segments", long=True)
+def missing_objects_and_foreign_bucket(scene: Scene) -> None:
+    context, settings = scene.context, object_store.directory(scene.work / "store") | QUICK
+    with scene.broker(settings) as broker:
+        confluent.create(context, TOPIC, config=TIERED)
+        fill(context)
+        confluent.until(lambda: not first_segment(broker).exists(), "the first segment stays on the disk", 120)
+        for segment in (scene.work / "store").glob(f"{TOPIC}-*/0/*.log"):
+            segment.unlink()
+        with scene.running("console-consumer", "--topic", TOPIC, "--partition", "0", "--offset", "earliest"):
+            scene.logs(broker)
+    scene.refuses(scene.broker())
+    run([storage_tool(), "backup", broker.data, "--to", scene.work / "backup"])
+    shutil.rmtree(broker.data)
+    run([storage_tool(), "restore", scene.work / "backup", "--to", broker.data])
+    scene.warns(scene.broker(settings))
+    shutil.rmtree(broker.data)
+    scene.warns(scene.broker(settings))

@@ -215,7 +215,7 @@ def missing_voters(scene: Scene) -> None:
         scene.logs(first)
 
 
-@stages("this controller belongs to cluster", "Start the other controllers. When they have a leader", "no controller has a metadata log", long=True)
+@stages("this controller belongs to cluster", "Start the other controllers. When they have a leader", "this node is no voter", long=True)
 def controllers_without_their_metadata(scene: Scene) -> None:
     with three_nodes(scene.context) as cluster:
         first, _, third = cluster.nodes

@@ -15,7 +15,7 @@ use allocation_counter::measure;
 
 /// A decoder under test.
 pub struct Target {
-    /// Name on the command line, and of the target's folder in the corpus.
+    /// Name on the command line, and of the target's file in the corpus.
     pub name: &'static str,
     /// Returns valid inputs to start with.
     pub seeds: fn() -> Vec<Vec<u8>>,

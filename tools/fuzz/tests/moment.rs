@@ -3,7 +3,7 @@
 
 #![expect(clippy::disallowed_methods, reason = "each input is limited in real time")]
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 use std::{fs, panic};
 
@@ -17,13 +17,18 @@ fn variable(name: &str) -> u64 {
     std::env::var(name).map_or(1, |text| text.parse().expect("the variable is a number"))
 }
 
+/// Reads the stored inputs of a target. Each line has a name, a space, and the bytes in hexadecimal.
 fn corpus(name: &str) -> Vec<Vec<u8>> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus").join(name);
-    let entries = fs::read_dir(folder).expect("the target has a corpus");
-    let mut paths: Vec<PathBuf> =
-        entries.map(|entry| entry.expect("an entry can be read").path()).collect();
-    paths.sort();
-    paths.into_iter().map(|path| fs::read(path).expect("a file")).collect()
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("corpus/{name}.txt"));
+    let text = fs::read_to_string(path).expect("the target has a corpus");
+    assert!(!text.is_empty(), "the corpus of {name} is empty");
+    text.lines().map(parse_input).collect()
+}
+
+fn parse_input(line: &str) -> Vec<u8> {
+    let (_, digits) = line.split_once(' ').expect("a space follows the name");
+    let byte = |at: usize| u8::from_str_radix(&digits[at..at + 2], 16).expect("hexadecimal digits");
+    (0..digits.len()).step_by(2).map(byte).collect()
 }
 
 /// Checks one input. Saves a failing input to a file and prints the command that replays it.

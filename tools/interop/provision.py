@@ -40,6 +40,10 @@ class Missing(Exception):
     """A dependency cannot be installed. The text says what to install manually."""
 
 
+class NeedsAdministrator(Missing):
+    """A system package is missing, and this process cannot install it."""
+
+
 def say(text):
     print(text, flush=True)
 
@@ -73,7 +77,7 @@ def package(command, apt_name):
         return
     remedy = f"{command} is missing: install it (Debian: apt-get install {apt_name})"
     if os.geteuid() != 0 or not shutil.which("apt-get"):
-        raise Missing(remedy)
+        raise NeedsAdministrator(remedy)
     environment = dict(os.environ, DEBIAN_FRONTEND="noninteractive")
     try:
         if not _apt_updated:
@@ -113,7 +117,7 @@ def once(directory, version, build):
 
 
 def jdk():
-    package("java", "default-jdk-headless")
+    package("javac", "default-jdk-headless")
 
 
 def kafka(version: str) -> Path:
@@ -195,7 +199,7 @@ def venv(directory=VENV, requirements=HERE / "requirements.txt"):
 
 def install_venv_module():
     if os.geteuid() != 0 or not shutil.which("apt-get"):
-        raise Missing("python3 has no venv module: install it (Debian: apt-get install python3-venv)")
+        raise NeedsAdministrator("python3 has no venv module: install it (Debian: apt-get install python3-venv)")
     run(["apt-get", "update", "-q"])
     run(["apt-get", "install", "-y", "-q", "--no-install-recommends", "python3-venv"],
         env=dict(os.environ, DEBIAN_FRONTEND="noninteractive"))
@@ -393,9 +397,9 @@ PARTS = {"containers": containers, "helm": helm, "kubernetes": kubernetes, "over
          "custom-resources": custom_resources, "openssl": lambda: package("openssl", "openssl")}
 
 
-def provide(names):
+def provide(names, may_skip=False):
     """Installs the named dependencies. Returns the reasons for those that are missing, and for those that this machine does
-    not support."""
+    not support. With `may_skip`, the latter include system packages that only an administrator can install."""
     missing, unsupported = {}, {}
     for name in PARTS:
         if name not in names:
@@ -408,14 +412,14 @@ def provide(names):
             unsupported[name] = str(error)
             say(f"UNSUPPORTED {name}: {error}")
         except (Missing, OSError) as error:
-            missing[name] = str(error)
+            (unsupported if may_skip and isinstance(error, NeedsAdministrator) else missing)[name] = str(error)
             say(f"MISSING {name}: {error}")
     return missing, unsupported
 
 
 if __name__ == "__main__":
-    if sys.argv[1:] == ["--for-the-gate"]:
+    if sys.argv[1:2] == ["--for-the-gate"]:
         # `run.py` repeats what fails, and reports it. It also provides what only long checks need.
-        provide(set(PARTS) - {"rdkafka", "go"})
+        provide(set(sys.argv[2:] or PARTS) - {"rdkafka", "go"})
     else:
         sys.exit(1 if any(provide(sys.argv[1:] or list(PARTS))) else 0)

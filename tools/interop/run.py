@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs unmodified Kafka clients against the broker. The last line is `N passed, M failed`."""
+"""Runs unmodified Kafka clients against the broker. The last line is `N passed, M failed, K skipped`."""
 
 import argparse
 import functools
@@ -12,11 +12,13 @@ import signal
 import site
 import sys
 import time
+from collections import Counter
 from multiprocessing import connection
 from pathlib import Path
 
 import check
 import provision
+import suites
 import target as targets
 from check import FRESH, SHARED, STOPPED, Context, Result
 from provision import say
@@ -31,9 +33,11 @@ def options():
                         help="run only checks whose name matches (can be repeated)")
     parser.add_argument("--quick", action="store_true", help="skip the slower checks")
     parser.add_argument("--long", action="store_true", help="also run the checks that take minutes")
+    parser.add_argument("--basic", action="store_true", help="run only the checks of `tools/test`, which need no root")
+    parser.add_argument("--part", action="append", default=[], choices=suites.PARTS, help="run only this part of --long (can be repeated)")
     parser.add_argument("--jobs", type=int, default=2, metavar="N",
                         help="run N checks at once (default: 2, because many checks mostly wait)")
-    parser.add_argument("--list", action="store_true", help="list the checks and exit")
+    parser.add_argument("--list", action="store_true", help="list all checks, or those that other flags select, and exit")
     parser.add_argument("--keep", action="store_true", help="keep the data directories and logs of checks that pass")
     return parser.parse_args()
 
@@ -60,7 +64,8 @@ class Run:
         self.results.append(result)
         verdict = "ok  " if result.error is None else "FAIL"
         notes = f"  [{'; '.join(result.notes)}]" if result.notes else ""
-        say(f"{verdict} {result.name} ({result.seconds:.1f} s, processor {result.processor_seconds:.1f} s){notes}")
+        done = len({each.name for each in self.selected} & {each.name for each in self.results})
+        say(f"{verdict} {done}/{len(self.selected)} {result.name} ({result.seconds:.1f} s, processor {result.processor_seconds:.1f} s){notes}")
         if result.error is not None:
             say("     " + result.error.strip().replace("\n", "\n     "))
 
@@ -162,22 +167,29 @@ class Run:
 
 
 def select(arguments):
+    """Returns the checks to run, and the number of skipped ones by reason. Checks outside `--only` and `--part` do not count."""
     for only in arguments.only:
         if not any(re.search(only, each.name) for each in check.CHECKS):
             sys.exit(f"no check matches {only!r}: `tools/interop/run.py --list` prints their names")
-    selected = []
+    if arguments.part and (problems := suites.problems(check.CHECKS)):
+        sys.exit("tools/interop/suites.py: " + "; ".join(problems))
+    selected, skipped = [], Counter()
     for each in check.CHECKS:
         if arguments.only and not any(re.search(only, each.name) for only in arguments.only):
             continue
+        if arguments.part and suites.parts_of(each)[0] not in arguments.part:
+            continue
         if arguments.target not in each.targets:
-            say(f"skipped for target {arguments.target}: {each.name}")
-        elif arguments.quick and not each.quick and not arguments.only:
-            say(f"skipped by --quick: {each.name}")
+            skipped[f"do not apply to {arguments.target}"] += 1
         elif each.long and not arguments.long and not arguments.only:
-            say(f"skipped without --long: {each.name}")
+            skipped["run only with --long"] += 1
+        elif arguments.basic and not suites.is_basic(each):
+            skipped["run in .ci/run"] += 1
+        elif arguments.quick and not each.quick and not arguments.only:
+            skipped["run only without --quick"] += 1
         else:
             selected.append(each)
-    return selected
+    return selected, skipped
 
 
 def raise_file_limit():
@@ -190,21 +202,22 @@ def main():
     arguments = options()
     raise_file_limit()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    arguments.long |= bool(arguments.part)
     check.IS_LONG |= arguments.long
     importlib.import_module("checks")
+    selected, skipped = select(arguments)
     if arguments.list:
-        for each in check.CHECKS:
+        for each in check.CHECKS if sys.argv[1:] == ["--list"] else selected:
             say(f"{each.stage:8} {each.name}")
         return 0
     targets.Millrace.binary = Path(arguments.binary).resolve()
-    selected = select(arguments)
     run = Run(arguments, selected)
     needed = {need for each in selected for need in each.needs}
     if arguments.target == "kafka":
         needed.add("jars")
     if needed:
         say("== dependencies")
-        run.missing, run.unsupported = provision.provide(needed)
+        run.missing, run.unsupported = provision.provide(needed, may_skip=arguments.basic)
     # The virtual environment was created with this interpreter, so its packages can be imported here.
     for packages in provision.VENV.glob("lib/python*/site-packages"):
         site.addsitedir(str(packages))
@@ -219,11 +232,13 @@ def main():
             say(f"failed: {result.name}\n     " + result.error.strip()[-1500:].replace("\n", "\n     "))
     if run.not_run:
         say("not run on this machine: " + "; ".join(run.not_run))
+        skipped["cannot run on this machine"] = len(run.not_run)
     if not arguments.keep and not failed:
         shutil.rmtree(run.work, ignore_errors=True)
     else:
         say(f"logs and data directories: {run.work}")
-    say(f"{len(run.results) - len(failed)} passed, {len(failed)} failed")
+    reasons = f" ({', '.join(f'{count} {reason}' for reason, count in skipped.items())})" if skipped else ""
+    say(f"{len(run.results) - len(failed)} passed, {len(failed)} failed, {skipped.total()} skipped{reasons}")
     return 1 if failed or not run.results else 0
 
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from provision import ROOT
 
 # How steps print the results of their own tests: cargo's test harness and run.py.
-COUNTED = re.compile(r"^(?:test result: \w+\. )?(\d+) passed[;,] (\d+) failed")
+COUNTED = re.compile(r"^(?:test result: \w+\. )?(\d+) passed[;,] (\d+) failed(?:[;,] (\d+) (?:ignored|skipped)( \(.*\))?)?")
 
 printing = threading.Lock()
 
@@ -29,6 +29,8 @@ class Step:
     niceness: int = 0
     passed: int = 0
     failed: int = 0
+    skipped: int = 0
+    skip_reasons: str = ""
     # The tests that have run, as opposed to commands that count as one.
     tests: int = 0
     seconds: float = 0
@@ -49,8 +51,8 @@ class Step:
         self.ended.set()
 
     def verdict(self) -> str:
-        return (f"{'FAIL' if self.failed else 'ok  '} {self.name:9} {self.passed:5} passed {self.failed:3} failed {self.seconds:7.1f} s"
-                f" {self.processor_seconds:7.1f} s of processor time")
+        return (f"{'FAIL' if self.failed else 'ok  '} {self.name:9} {self.passed:5} passed {self.failed:3} failed {self.skipped:3} skipped"
+                f" {self.seconds:7.1f} s {self.processor_seconds:7.1f} s of processor time")
 
     def stop(self) -> None:
         """Ends the running command."""
@@ -77,6 +79,8 @@ class Step:
                     has_counts = True
                     passed += int(found[1])
                     failed += int(found[2])
+                    self.skipped += int(found[3] or 0)
+                    self.skip_reasons += found[4] or ""
             _, status, usage = os.wait4(self.process.pid, 0)
         except BaseException:
             self.stop()

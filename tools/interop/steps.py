@@ -1,16 +1,19 @@
 #!/usr/bin/env python3
-"""Runs all checks of millrace: format, lints, tests, simulation, and unmodified Kafka clients against the broker.
+"""Tests millrace.
 
-    tools/test                     every step, with fixed seeds
+    tools/test                     unit tests, the simulator, and an unmodified client for every capability; needs no root
+    tools/test --gate              also formatting, linters and the remaining client checks; this is .ci/run
     tools/test --long              also the checks that take minutes, with seeds from the commit
+    tools/test --part tiering      one part of --long
+    tools/test --list              prints the commands and client checks that the other flags select, and runs none
     tools/test unit engine commit  the tests of one crate whose name contains a word; flags of `cargo test` may follow
     tools/test --only clippy       one step: fmt, tidy, lint, clippy, build, unit, clients, simulator or simulate
     tools/test --only 'kcat|rdk'   the client checks whose name matches
     tools/test --quick             without the slower client checks
     tools/test --target kafka      the client checks against Apache Kafka, which tests the suite itself
 
-The cheap steps come first. A step that fails does not keep the others from running. The last line is `N passed, M failed`, over all
-steps and checks. docs/internals/testing.md has the details.
+The cheap steps come first. A step that fails does not keep the others from running. The last line is
+`N passed, M failed, K skipped`, over all steps and checks. docs/internals/testing.md has the details.
 """
 
 import argparse
@@ -19,10 +22,13 @@ import shutil
 import subprocess
 import sys
 import threading
+import time
 from pathlib import Path
 
 import builds
+import injected_faults
 import provision
+import suites
 from builds import SMALL_WITH_FAULTS, cargo
 from provision import HERE, ROOT
 from step import Step, say
@@ -61,6 +67,9 @@ NEEDS = {"unit": "build", "clients": "programs", "simulate": "simulator"}
 DOWNLOADS = ["lint", "provision"]
 # Steps that only need processor time. They run beside the tests, which often wait, and yield to them.
 SIMULATIONS = ["simulator", "simulate"]
+# Steps that read the source code. Plain `tools/test` leaves them to the gate.
+LINTS = ["fmt", "tidy", "lint", "clippy"]
+PROGRESS_SECONDS = 60
 
 
 def options():
@@ -68,6 +77,9 @@ def options():
     parser.add_argument("--only", action="append", default=[], metavar="NAME")
     parser.add_argument("--quick", action="store_true")
     parser.add_argument("--long", action="store_true")
+    parser.add_argument("--gate", action="store_true")
+    parser.add_argument("--part", choices=list(long_parts()), metavar="PART", help="one of: %(choices)s")
+    parser.add_argument("--list", action="store_true")
     parser.add_argument("--target", choices=["millrace", "kafka"], default="millrace")
     unit = parser.add_subparsers(dest="command").add_parser("unit", help="run tests of one crate")
     unit.add_argument("crate", help="the name of its folder, or `simulator`")
@@ -75,35 +87,63 @@ def options():
     arguments = parser.parse_args()
     if arguments.command and arguments.crate not in (known := [*builds.crates(), "simulator"]):
         parser.error(f"there is no crate {arguments.crate} (choose from {', '.join(sorted(known))})")
+    if arguments.part and (arguments.only or arguments.command or arguments.target == "kafka"):
+        parser.error("--part cannot be combined with --only, --target kafka or unit")
+    arguments.long |= bool(arguments.part)
+    arguments.basic = not (arguments.gate or arguments.long or arguments.only or arguments.command or arguments.target == "kafka")
     return arguments
 
 
 def commit():
+    if not shutil.which("git"):
+        return "0"
     found = subprocess.run(["git", "rev-parse", "HEAD"], cwd=ROOT, capture_output=True, text=True, check=False)
     return found.stdout.strip() or "0"
 
 
-def long_steps():
-    """The steps that `--long` changes."""
+def long_parts() -> dict[str, dict[str, list[list[str]]]]:
+    """The steps of each part of `--long`. A part should take at most 30 minutes on two cores."""
     # Each of these simulations prints the command that repeats it.
     seeds = ["--seed-from", commit()]
+    power_cuts, io_faults, clusters = simulations(power_cuts=20000, io_faults=1000, clusters=24)
     return {
-        "clippy": [*STEPS["clippy"], builds.clippy("--lib", "--bins", features=SMALL_WITH_FAULTS)],
+        "lints": {name: STEPS[name] for name in LINTS} | {
+            "clippy": [*STEPS["clippy"], builds.clippy("--lib", "--bins", features=SMALL_WITH_FAULTS)]},
+        "unit": {"unit": STEPS["unit"]},
         # First with the limits of a release. The second build replaces the program.
-        "simulator": [builds.simulator_tests(builds.SIMULATE, "--no-fail-fast"), *STEPS["simulator"]],
-        "simulate": [*simulations(power_cuts=20000, io_faults=1000, clusters=24), [*SIMULATE, "--inject-all"],
-                     [*SIMULATE, "--clusters", "8", "--share-groups"], [*SIMULATE, "--clusters", "8", "--tiered"],
-                     [*SIMULATE, "--clusters", "33", "--recoveries"],
-                     [*SIMULATE, "--runs", "12", *seeds], [*SIMULATE, "--clusters", "12", *seeds]],
+        "simulator": {"simulator": [builds.simulator_tests(builds.SIMULATE, "--no-fail-fast"), *STEPS["simulator"]]},
+        "simulated-disks": {"simulate": [power_cuts, io_faults, [*SIMULATE, "--runs", "12", *seeds]]},
+        "simulated-clusters": {"simulate": [
+            clusters, [*SIMULATE, "--clusters", "8", "--share-groups"], [*SIMULATE, "--clusters", "8", "--tiered"],
+            [*SIMULATE, "--clusters", "33", "--recoveries"], [*SIMULATE, "--clusters", "12", *seeds]]},
+        **{f"faults-{number}": {"simulate": [[sys.executable, str(HERE / "injected_faults.py"), str(number), *SIMULATE]]}
+           for number in injected_faults.NUMBERS},
+        **{part: {"clients": [[*STEPS["clients"][0], "--part", part]]} for part in suites.PARTS},
     }
+
+
+def long_steps():
+    """The steps of all parts together. The client checks stay one command, which runs them all."""
+    steps = {}
+    for part in long_parts().values():
+        for name in part.keys() - {"clients"}:
+            steps.setdefault(name, []).extend(part[name])
+    return steps
 
 
 def plan(arguments):
     """The steps to run, in order."""
     if arguments.command == "unit":
         return [Step("unit", builds.tests_of(arguments.crate, arguments.filters))]
-    extra = ["--target", arguments.target] + [f"--{flag}" for flag in ("quick", "long") if getattr(arguments, flag)]
+    extra = ["--target", arguments.target] + [f"--{flag}" for flag in ("quick", "long", "basic") if getattr(arguments, flag)]
     chosen = {name for name in STEPS if name in arguments.only or not arguments.only}
+    table = STEPS | (long_steps() if arguments.long else {})
+    if arguments.part:
+        part = long_parts()[arguments.part]
+        chosen, table = set(part), STEPS | {"simulator": [builds.simulator_tests(SMALL_WITH_FAULTS, "--no-run")]} | part
+    elif arguments.basic:
+        chosen -= set(LINTS)
+        table["provision"] = [[*STEPS["provision"][0], *sorted(suites.BASIC_NEEDS)]]
     for pattern in (only for only in arguments.only if only not in STEPS):
         extra += ["--only", pattern]
         chosen.add("clients")
@@ -113,13 +153,13 @@ def plan(arguments):
         chosen |= {NEEDS[name] for name in chosen if name in NEEDS}
     if "build" in chosen:
         chosen.discard("programs")
-    steps, table = [], STEPS | (long_steps() if arguments.long else {})
+    steps = []
     for name in (name for name in STEPS if name in chosen):
         commands = [list(command) for command in table[name]]
         if name == "clients":
             commands[0] += extra
         step = Step(name, commands)
-        if not arguments.only:
+        if not arguments.only and not arguments.part:
             step.is_beside, step.niceness = name in DOWNLOADS + SIMULATIONS, 15 * (name in SIMULATIONS)
         steps.append(step)
     return steps
@@ -138,13 +178,35 @@ def run_in_order(steps, after=None):
             step.ended.set()
 
 
+def show_progress(steps: list[Step], ended: threading.Event) -> None:
+    """The compiler and the simulations can be silent for minutes."""
+    began = time.monotonic()
+    while not ended.wait(PROGRESS_SECONDS):
+        running = ", ".join(step.name for step in steps if step.process and not step.ended.is_set())
+        done = sum(step.ended.is_set() for step in steps)
+        say(f"==== {(time.monotonic() - began) / 60:.0f} min: {done} of {len(steps)} steps are done; running: {running}")
+
+
+def list_steps(steps: list[Step]) -> int:
+    code = 0
+    for step in steps:
+        for command in step.commands:
+            say(f"{step.name}: {' '.join(command)}")
+            if step.name == "clients":
+                code = subprocess.run([*command, "--list"], check=False).returncode
+    return code
+
+
 def run(steps):
+    ended = threading.Event()
+    threading.Thread(target=show_progress, args=(steps, ended), daemon=True).start()
     named = {step.name: step for step in steps}
     threads = []
     if any(step.is_beside for step in steps):
         # The simulator is built once the tests run, because Cargo builds one thing at a time.
         for names, after in ((DOWNLOADS, None), (SIMULATIONS, named["unit"].compiled)):
-            threads.append(threading.Thread(target=run_in_order, args=([named[name] for name in names], after), daemon=True))
+            beside = [step for step in steps if step.name in names]
+            threads.append(threading.Thread(target=run_in_order, args=(beside, after), daemon=True))
             threads[-1].start()
     for step in (step for step in steps if not step.is_beside):
         if step.name == "clients" and "provision" in named:
@@ -152,6 +214,7 @@ def run(steps):
         step.run()
     for thread in threads:
         thread.join()
+    ended.set()
 
 
 def main():
@@ -159,8 +222,10 @@ def main():
         os.environ["PATH"] += os.pathsep + str(Path.home() / ".cargo/bin")
     arguments = options()
     steps = plan(arguments)
+    if arguments.list:
+        return list_steps(steps)
     os.environ.update(builds.ENVIRONMENT)
-    if not arguments.command and not arguments.only and not builds.PROGRAMS.exists():
+    if not arguments.command and not arguments.only and not arguments.part and not builds.PROGRAMS.exists():
         # Most clones that begin with all steps are built only once.
         os.environ.setdefault("CARGO_INCREMENTAL", "0")
     seed = os.environ.setdefault("MILLRACE_SEED", str(int(commit()[:5], 16) if arguments.long else SEED))
@@ -189,8 +254,10 @@ def main():
     say(f"\n==== summary, with MILLRACE_SEED={seed}")
     for step in steps:
         say(step.verdict())
-    passed, failed = (sum(getattr(step, kind) for step in steps) for kind in ("passed", "failed"))
-    say(f"{passed} passed, {failed} failed")
+    if arguments.basic:
+        say(f".ci/run also runs these steps: {', '.join(LINTS)}")
+    passed, failed, skipped = (sum(getattr(step, kind) for step in steps) for kind in ("passed", "failed", "skipped"))
+    say(f"{passed} passed, {failed} failed, {skipped} skipped{''.join(step.skip_reasons for step in steps)}")
     return 1 if failed else 0
 
 

@@ -4,6 +4,7 @@ The quick checks package the programs under test. The long ones compile what a u
 """
 
 import gzip
+import functools
 import json
 import os
 import platform
@@ -16,7 +17,7 @@ from pathlib import Path
 
 import builds
 import provision
-from check import FRESH, check, expect
+from check import FRESH, Context, check, expect
 from client import run
 from overlay_system import OverlaySystem
 from provision import CACHE, ROOT
@@ -27,6 +28,7 @@ ONLY = {"stage": FRESH, "targets": ("millrace",)}
 BUILD = ROOT / "tools" / "dist" / "build"
 PROGRAMS = ("millrace", "millrace-bench", "millrace-tools")
 HOST = platform.machine()
+DEBIAN_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 HOURS = 3600
 COMPLETE = """source "$0"; COMP_WORDS=(millrace-tools topics --replicat) COMP_CWORD=2
 $(complete -p millrace-tools | awk '{print $(NF - 1)}') millrace-tools --replicat topics; echo "${COMPREPLY[@]}"
@@ -239,21 +241,27 @@ def oldest_glibc(architecture):
     return [f"qemu-{architecture}", "-L", root]
 
 
-@check("packages: a release build works with glibc 2.28 on both architectures", needs=("kcat", "overlay"), long=True, seconds=3 * HOURS,
-       **ONLY)
-def release(context):
+def release(architecture: str, context: Context) -> None:
     output = Path(os.environ.get("INTEROP_DIST", context.work / "dist")).resolve()
+    if architecture != HOST:
+        provision.package(f"qemu-{architecture}", "qemu-user")
     if "INTEROP_DIST" not in os.environ:
-        run([BUILD, "--output", output], seconds=3 * HOURS, env=USER_ENVIRONMENT)
+        run([BUILD, "--arch", architecture, "--output", output], seconds=2 * HOURS, env=USER_ENVIRONMENT)
     expect_checksums(output)
-    for architecture in ("x86_64", "aarch64"):
-        with tempfile.TemporaryDirectory() as directory:
-            prefix = unpack(only_file(output, f"millrace-*-linux-{architecture}.tar.gz"), directory)
-            expect(" main\n" in run(["nm", prefix / "bin/millrace"])[0], "the broker has no symbols for backtraces")
-            expect_working_prefix(context, prefix, oldest_glibc(architecture))
-            shutil.rmtree(context.work / "data")
-    image = only_file(output, "millrace-*-image-*.tar").stat().st_size
-    expect(image < 40e6, f"the image has {image} bytes")
+    with tempfile.TemporaryDirectory() as directory:
+        prefix = unpack(only_file(output, f"millrace-*-linux-{architecture}.tar.gz"), directory)
+        expect(" main\n" in run(["nm", prefix / "bin/millrace"])[0], "the broker has no symbols for backtraces")
+        expect_working_prefix(context, prefix, oldest_glibc(architecture))
+        shutil.rmtree(context.work / "data")
+    package = only_file(output, f"*_{DEBIAN_ARCHITECTURES[architecture]}.deb")
     provision.package("lintian", "lintian")
-    run(["lintian", "--fail-on", "error,warning", *output.glob("*.deb")], seconds=600)
-    expect_working_debian_package(context, only_file(output, f"*_{run(['dpkg', '--print-architecture'])[0].strip()}.deb"))
+    run(["lintian", "--fail-on", "error,warning", package], seconds=600)
+    if architecture == HOST:
+        expect_working_debian_package(context, package)
+        image = only_file(output, "millrace-*-image-*.tar").stat().st_size
+        expect(image < 40e6, f"the image has {image} bytes")
+
+
+for each in DEBIAN_ARCHITECTURES:
+    check(f"packages: a release build works with glibc 2.28 on {each}", needs=("kcat", "overlay"), long=True, seconds=2 * HOURS,
+          **ONLY)(functools.partial(release, each))

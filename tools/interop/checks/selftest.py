@@ -4,7 +4,10 @@ import ast
 import sys
 from pathlib import Path
 
-from check import FRESH, STOPPED, Failed, check, expect
+import injected_faults
+import steps
+import suites
+from check import CHECKS, FRESH, STOPPED, Check, Context, Failed, check, expect
 from .files import dump_segments, shared_files
 from .expected_state import ExpectedState, value
 
@@ -35,6 +38,26 @@ def names(context):
     missing = [f"{file}:{line}: {module.__name__}.{name}" for file, line, module, name in uses
                if not hasattr(module, name)]
     expect(not missing, f"missing attributes: {missing}")
+
+
+@check("self-test: each check, step, simulation and injected fault is in exactly one part of --long", stage=FRESH)
+def parts(context: Context) -> None:
+    problems = suites.problems(CHECKS)
+    expect(not problems, "tools/interop/suites.py: " + "; ".join(problems))
+    for name in ("in no part", "packages: cargo in two parts on x86_64"):
+        expect(suites.problems([*CHECKS, Check(name, parts, long=True)]), f"not detected: {name}")
+    table = steps.long_parts()
+    missing = set(steps.STEPS).difference(*table.values(), ["provision", "build", "programs"])
+    expect(not missing, f"no part has the steps {missing}")
+    commands = [tuple(command) for part in table.values() for step in part.values() for command in step]
+    expect(len(commands) == len(set(commands)), "a command is in two parts")
+    faults = [f"{number:02}" for number in range(73)]
+    numbers = [int(command[2]) for command in commands if command[1].endswith("injected_faults.py")]
+    injected = sorted(fault for number in numbers for fault in injected_faults.part(faults, number))
+    expect(injected == faults, f"the parts inject {injected}")
+    page = (SUITE / "../../docs/internals/testing.md").read_text()
+    unlisted = [name for name in table if f"`{name}`" not in page]
+    expect(not unlisted, f"testing.md does not list the parts {unlisted}")
 
 
 @check("self-test: lost, duplicate, moved, reordered, corrupt and unsent records are detected", stage=FRESH)

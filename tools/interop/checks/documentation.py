@@ -2,6 +2,7 @@
 
 A shell runs every command, but each program is replaced by a recorder of its arguments. Then the real programs parse these
 arguments, without doing anything. So the documentation only mentions flags, settings, packages and files that exist.
+Commands in code blocks and in --help must also have their required arguments. A sentence may name just a part of a command.
 """
 
 import contextlib
@@ -10,6 +11,7 @@ import json
 import re
 import runpy
 import shutil
+import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -21,7 +23,7 @@ import kafka_node
 import provision
 import run as runner
 import steps
-from check import FRESH, Failed, check, expect
+from check import FRESH, Context, Failed, check, expect
 from client import run
 
 ROOT = provision.ROOT
@@ -51,9 +53,9 @@ def documents():
 
 
 def scripts(text):
-    """Returns the shell scripts of a page: its code blocks, and the commands in its sentences."""
+    """Returns the shell scripts of a page: its code blocks, and the commands in its sentences. Only the former are complete."""
     prose = re.sub(r"^```.*?^```", "", text, flags=re.MULTILINE | re.DOTALL)
-    return BLOCK.findall(text) + [" ".join(command.split()) for command in INLINE.findall(prose)]
+    return [(block, True) for block in BLOCK.findall(text)] + [(" ".join(command.split()), False) for command in INLINE.findall(prose)]
 
 
 class Checkout:
@@ -64,7 +66,7 @@ class Checkout:
         shutil.copytree(ROOT / "docs", self.path / "docs", ignore=shutil.ignore_patterns("node_modules"))
         shutil.copy(kafka_node.HERE / "kafka-4.3-server.properties", self.path / "server.properties")
         programs = [Path("bin") / name for name in (*OURS, *OTHERS, *WRAPPERS, "cargo", "cp", "node", "python3")]
-        programs += [Path("target/release") / name for name in OURS] + [Path("tools/test"), Path("tools/cluster"), BUILD]
+        programs += [Path("target/release") / name for name in OURS] + [Path("tools/test"), Path(".ci/run"), Path("tools/cluster"), BUILD]
         for program in programs:
             file = self.path / program
             file.parent.mkdir(parents=True, exist_ok=True)
@@ -93,16 +95,16 @@ class Programs:
                            ROOT / "Cargo.toml"])
         self.packages = json.loads(metadata)["packages"]
 
-    def accept(self, directory, program, arguments):
+    def accept(self, directory, program, arguments, is_complete):
         """Raises `Failed` if the program would not accept the arguments."""
         if program in WRAPPERS:
             program, *arguments = arguments[WRAPPERS[program]:]
             program = Path(program).name
         if program in OURS:
-            self.accept_ours(directory, program, arguments)
+            self.accept_ours(directory, program, arguments, is_complete)
         elif program == "cargo":
-            self.accept_cargo(directory, arguments)
-        elif program == "test":
+            self.accept_cargo(directory, arguments, is_complete)
+        elif program in ("test", "run"):
             accept_steps(arguments)
         elif program == "cluster":
             parse(cluster.options, ["tools/cluster", *arguments])
@@ -120,18 +122,42 @@ class Programs:
         elif program == "node":
             expect((directory / arguments[0]).is_file(), f"{arguments[0]} does not exist")
 
-    def accept_ours(self, directory, program, arguments):
+    def accept_ours(self, directory, program, arguments, is_complete):
         if program == "millrace":
             self.accept_settings(directory, arguments)
             return
         if arguments[:1] == ["scenario"]:
             # Only what follows another flag is parsed by the command that the scenario runs.
             arguments = [*arguments, "--seed", "1"]
-        # The arguments before `--help` are parsed first.
-        run([self.binary[program], *arguments, "--help"], cwd=directory)
+        # The arguments before `--help` are parsed first, but the parser does not look for missing ones.
+        text, _ = run([self.binary[program], *arguments, "--help"], cwd=directory)
+        if is_complete and not {"--help", "-h", "--version"} & set(arguments):
+            expect_usage(text, arguments)
+            if program == "millrace-tools":
+                self.accept_client(directory, arguments, text)
         for flag, setting in zip(arguments, arguments[1:]):
             if flag == "--millrace-override":
                 self.accept_settings(directory, ["--override", setting])
+
+    def accept_client(self, directory: Path, arguments: list[str], text: str) -> None:
+        """Runs a command that needs a cluster until it misses its client settings. By then it has validated its flags."""
+        tools, flag = self.binary["millrace-tools"], "--command-config"
+        if flag in options_of(text):
+            position = len(arguments)
+        elif flag in options_of(run([tools, arguments[0], "--help"])[0]):
+            position = 1
+        else:
+            return
+        words = arguments if flag in arguments else [*arguments[:position], flag, "", *arguments[position:]]
+        words = [part for word in words for part in (word.split("=", 1) if word.startswith("--bootstrap-") else [word])]
+        # Whatever the command does, it must not reach the addresses in the manual.
+        with socket.socket() as closed:
+            closed.bind(("127.0.0.1", 0))
+            address = f"127.0.0.1:{closed.getsockname()[1]}"
+            values = {flag: "absent.properties", "--bootstrap-server": address, "--bootstrap-controller": address}
+            words = [values.get(before, word) for before, word in zip(["", *words], words)]
+            output = "".join(run([tools, *words], cwd=directory, code=None))
+        expect("No such file" in output, output.strip())
 
     def accept_settings(self, directory, arguments):
         arguments = [argument for argument in arguments if argument != "--print-config"]
@@ -139,7 +165,7 @@ class Programs:
                               stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE)
         expect(done.returncode == 0 and "unknown setting" not in done.stderr, done.stderr.strip())
 
-    def accept_cargo(self, directory, arguments):
+    def accept_cargo(self, directory, arguments, is_complete):
         after = arguments.index("--") if "--" in arguments else len(arguments)
         own, passed = arguments[:after], arguments[after + 1:]
         run(["cargo", *own, "-h"])
@@ -160,7 +186,24 @@ class Programs:
                 if builds.SIMULATOR.exists():
                     run([builds.SIMULATOR, *passed, "--help"])
             else:
-                self.accept_ours(directory, chosen["--bin"], passed)
+                self.accept_ours(directory, chosen["--bin"], passed, is_complete)
+
+
+def options_of(text: str) -> dict[str, bool]:
+    """Returns the flags in the output of `--help`, and whether each takes a value."""
+    found = re.findall(r"^  (?:(-\w), |    )(--[\w.-]+)( \[?<)?", text, re.MULTILINE)
+    return {flag: bool(value) for *flags, value in found for flag in flags if flag}
+
+
+def expect_usage(text: str, arguments: list[str]) -> None:
+    """Expects the flags, operands and subcommands that the usage line in the output of `--help` requires."""
+    usage = re.search(r"^Usage: \S+ (.*)", text, re.MULTILINE)[1]
+    required = re.sub(r"\[.*?]\.*", "", re.sub(r"(--[\w.-]+) <[A-Z].*?>", r"\1", usage)).split()
+    takes_value, given = options_of(text), {word.split("=")[0] for word in arguments}
+    operands = [word for before, word in zip(["", *arguments], arguments) if not word.startswith("--") and not takes_value.get(before)]
+    missing = [item for item in required if "--" in item and given.isdisjoint(re.findall(r"--[\w-]+", item))]
+    missing += [item for item in required if "--" not in item][len(operands):]
+    expect(not missing, f"required arguments are missing: {' '.join(missing)}")
 
 
 def parse(options, arguments):
@@ -190,7 +233,7 @@ def examples(binary, *subcommand):
     text, _ = run([binary, *subcommand, "--help"])
     without_usage = re.sub(r"^Usage:.*\n(?: .*\n)*", "", text, flags=re.MULTILINE)
     for example in re.findall(rf"^ +({binary.name}\b.*)$", without_usage, re.MULTILINE):
-        yield " ".join([binary.name, *subcommand, "--help"]), example
+        yield " ".join([binary.name, *subcommand, "--help"]), example, True
     listed = re.search(r"^Commands:\n((?:  .*\n)+)", text, re.MULTILINE)
     for name in re.findall(r"^  (\S+)", listed[1], re.MULTILINE) if listed else []:
         if name != "help":
@@ -200,14 +243,14 @@ def examples(binary, *subcommand):
 @check("documented commands are accepted", stage=FRESH, targets=("millrace",), seconds=180)
 def documented_commands(context):
     checkout, programs = Checkout(context.work), Programs(context.target.binary)
-    found = [(page.relative_to(ROOT), script) for page in documents() for script in scripts(page.read_text())]
+    found = [(page.relative_to(ROOT), *script) for page in documents() for script in scripts(page.read_text())]
     for binary in programs.binary.values():
         found += examples(binary)
     errors, count = [], 0
-    for source, script in found:
+    for source, script, is_complete in found:
         try:
             for command in checkout.commands(script):
-                programs.accept(*command)
+                programs.accept(*command, is_complete)
                 count += 1
         except Failed as error:
             errors.append(f"{source}: {script.strip()}\n  {error}")
@@ -215,3 +258,24 @@ def documented_commands(context):
     # Fewer commands mean that some are no longer recognized.
     expect(count > 50, f"found only {count} commands")
     context.note(f"{count} commands")
+
+
+@check("self-test: documented commands with a missing or conflicting argument are detected", stage=FRESH, targets=("millrace",))
+def incomplete_commands(context: Context) -> None:
+    context.work.mkdir(parents=True)
+    programs = Programs(context.target.binary)
+
+    def is_accepted(line: str) -> bool:
+        program, *arguments = line.split()
+        with contextlib.suppress(Failed):
+            programs.accept(context.work, program, arguments, is_complete=True)
+            return True
+        return False
+
+    topics = "millrace-tools topics --bootstrap-server localhost:9092"
+    for line, right, wrong in [(topics, "--list", ""), (topics, "--list", "--list --describe"), (f"{topics} --create", "--topic t", ""),
+                               ("millrace-tools consumer-groups --list", "--bootstrap-server localhost:9092", ""),
+                               ("millrace-tools backup data", "--to copy", ""), ("millrace-tools backup --to copy", "data", ""),
+                               ("millrace-tools compare one", "two", ""), ("millrace-bench report", "result.json", "")]:
+        expect(is_accepted(f"{line} {right}"), f"refused: {line} {right}")
+        expect(not is_accepted(f"{line} {wrong}"), f"accepted: {line} {wrong}")

@@ -12,7 +12,11 @@ DUMP = "org.apache.kafka.tools.DumpLogSegments"
 NEEDS = ("jars",)
 # For each segment that does not begin at offset 0, the tool prints "-1 is followed by" its first offset.
 BAD = re.compile(r"isvalid: false|invalid bytes|Mismatches in|^ +\d+ is followed by|out of order|Exception|"
-                 r"not found in log file|Could not|Indexed offset", re.I)
+                 r"not found in log file|Could not|Indexed offset|timestamp mismatch", re.I)
+# The decoders report a record that they cannot read in the line of that record, and continue.
+UNDECODED = re.compile(r"(?:Error at|Unknown record type \S+ at) (?:offset )?\d+, skipping.*")
+# A field of the value for each type of key: committed offsets and classic groups.
+GROUP_RECORDS = {1: "commitTimestamp", 2: "protocolType"}
 
 
 def dump(files, *arguments, seconds=110):
@@ -21,6 +25,7 @@ def dump(files, *arguments, seconds=110):
     line = kafka_node.java(DUMP, *arguments, "--files", joined, options=SMALL_JVM)
     out, err = run(line, seconds=seconds)
     bad = [text for text in (out + err).splitlines() if BAD.search(text) and not text.startswith("|")]
+    bad += UNDECODED.findall(out)
     expect(not bad, f"kafka-dump-log reports problems: {bad[:5]}")
     expect(out.count("Dumping ") == len(files), f"{out.count('Dumping ')} of {len(files)} files were dumped")
     return out
@@ -61,6 +66,7 @@ def snapshots(context):
     files = shared_files(context, (".snapshot",))
     expect(files, "no producer snapshots")
     out = dump(files)
+    expect("producerId: " in out, "the snapshots have no producers")
     context.note(f"{len(files)} snapshots, {out.count('producerId: ')} producers")
 
 
@@ -69,11 +75,10 @@ def offsets(context):
     files = [file for file in shared_files(context) if file.parent.name.startswith("__consumer_offsets-")]
     expect(files, "__consumer_offsets is missing")
     out = dump(files, "--offsets-decoder")
-    for kind in ("offset_commit|OFFSET_COMMIT", "group_metadata|GROUP_METADATA"):
-        expect(re.search(kind, out) or '"type"' in out, f"no record of kind {kind} was decoded")
-    keys = {int(number) for number in re.findall(r'key: \{"type":"?(\d+)', out)}
-    context.note(f"{out.count('payload: ')} payloads, key types {sorted(keys)}")
-    expect("payload: " in out or keys, f"nothing was decoded: {out[-600:]}")
+    for kind, field in GROUP_RECORDS.items():
+        count = len(re.findall(rf'key: \{{"type":"?{kind}\b.* payload: .*"{field}":', out))
+        expect(count, f"no record with a key of type {kind} and the field {field} was decoded: {out[-600:]}")
+        context.note(f"{count} records of type {kind}")
 
 
 @check("kafka-dump-log --cluster-metadata-decoder: __cluster_metadata-0", needs=NEEDS, stage=STOPPED)

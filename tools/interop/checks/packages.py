@@ -243,8 +243,6 @@ def oldest_glibc(architecture):
 
 def release(architecture: str, context: Context) -> None:
     output = Path(os.environ.get("INTEROP_DIST", context.work / "dist")).resolve()
-    if architecture != HOST:
-        provision.package(f"qemu-{architecture}", "qemu-user")
     if "INTEROP_DIST" not in os.environ:
         run([BUILD, "--arch", architecture, "--output", output], seconds=2 * HOURS, env=USER_ENVIRONMENT)
     expect_checksums(output)

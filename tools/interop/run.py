@@ -215,6 +215,9 @@ def main():
     needed = {need for each in selected for need in each.needs}
     if arguments.target == "kafka":
         needed.add("jars")
+    if arguments.part:
+        # Many checks read the schemas of requests from Kafka's jars.
+        needed |= {"jars", "venv"}
     if needed:
         say("== dependencies")
         run.missing, run.unsupported = provision.provide(needed, may_skip=arguments.basic)

@@ -3,8 +3,8 @@
 The quick checks package the programs under test. The long ones compile what a user gets. The image and the chart have checks of their own.
 """
 
-import gzip
 import functools
+import gzip
 import json
 import os
 import platform

@@ -74,7 +74,8 @@ def expect_errors_for_bad_objects(context: Context) -> None:
         confluent.until(lambda want=wanted: fetch(broker.port, [(JOBS, 2)], max_bytes=1) == [want], f"no fetch returns {wanted}")
 
 
-@check("tiered reads: transactions, limits, all offset lookups and bad objects, across both tiers", **OPTIONS)
+@check("tiered reads: transactions, limits, all offset lookups and bad objects, across both tiers",
+       **OPTIONS | {"needs": ("venv", "jars")})
 def both_tiers(context: Context) -> None:
     settings = SETTINGS | object_store.directory(context.work / "bucket") | {"remote.fetch.max.wait.ms": 30_000}
     with context.fresh(settings) as context.broker:

@@ -17,8 +17,8 @@ use millrace_engine::compaction::offset_map::OffsetMap;
 use millrace_engine::compaction::transactions::{AbortedTransaction, Transactions};
 use millrace_engine::log::scan::{ScanRules, ScannedBatch, SegmentScanner};
 use millrace_engine::partition::producers::ProducerStates;
-use millrace_engine::record::control::EndTransactionMarker;
-use millrace_engine::types::Offset;
+use millrace_formats::record::control::EndTransactionMarker;
+use millrace_formats::types::Offset;
 
 /// Size of the offset map, as by default.
 const MAP_BYTES: usize = 128 << 20;

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 
-use crate::types::ShardId;
+use millrace_formats::types::ShardId;
+
 use crate::wakers::Wakers;
 
 const NO_TICKET: u64 = u64::MAX;

@@ -37,6 +37,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub use error::BootError;
+use millrace_coordinators::group::GroupConfig;
+use millrace_coordinators::share::coordinator::ShareCoordinatorConfig;
+use millrace_coordinators::transaction::TransactionConfig;
+use millrace_formats::types::{NodeId, ShardId};
+use millrace_io::backend::Backend;
+use millrace_metadata::bootstrap::SUPPORTED_FEATURES;
+use millrace_metadata::broker_config::{DynamicBrokerConfig, FixedBrokerConfig};
+use millrace_metadata::controller::ControllerSettings;
+use millrace_metadata::record::{Endpoint, UserScramCredential};
+use millrace_metadata::snapshot_schedule::SnapshotSettings;
+use millrace_metadata::topic_config::TopicConfig;
 pub use shutdown::{clean_shutdown_files, replace_file};
 pub use start::{
     ClusterMemberFactory, EngineHandle, ShardQueues, ShardServer, connect_shards, run_shard, start,
@@ -45,22 +56,10 @@ pub use start::{
 pub use crate::driver::ShardShutdown;
 pub use crate::rpc::BrokerIdentity;
 pub use crate::shard::scrub::ScrubSettings;
+use crate::shard::{CommitStrategy, ShardSettings};
 pub use crate::signals::{BrokerSignals, SharedRate};
 pub use crate::storage::DescriptorBudget;
-
-use crate::group::GroupConfig;
-use crate::io::backend::Backend;
-use crate::metadata::bootstrap::SUPPORTED_FEATURES;
-use crate::metadata::broker_config::{DynamicBrokerConfig, FixedBrokerConfig};
-use crate::metadata::controller::ControllerSettings;
-use crate::metadata::record::{Endpoint, UserScramCredential};
-use crate::metadata::snapshot_schedule::SnapshotSettings;
-use crate::shard::{CommitStrategy, ShardSettings};
-use crate::share::coordinator::ShareCoordinatorConfig;
 use crate::storage::write::wal_file::wal_file_name;
-use crate::topic_config::TopicConfig;
-use crate::transaction::TransactionConfig;
-use crate::types::{NodeId, ShardId};
 use crate::wal::allocator::WalFileId;
 
 /// Directory of the metadata log, in the first log directory.
@@ -228,7 +227,7 @@ impl EngineSettings {
     /// How many WAL files a shard may have. Those that can use the log of the first shard of their directory leave it half of theirs,
     /// because all their partitions are flushed each time that it fills up.
     fn wal_files_of(&self, shard: ShardId) -> u64 {
-        let files = (self.wal_bytes / crate::limits::WAL_FILE_BYTES).max(2);
+        let files = (self.wal_bytes / millrace_base::limits::WAL_FILE_BYTES.get()).max(2);
         let dirs = self.log_dirs.len().max(1);
         let lent = if self.shares_wal == Some(false) { 0 } else { (files / 2).min(files - 2) };
         if usize::from(shard) >= dirs {

@@ -6,16 +6,18 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
 use futures_lite::future;
+use millrace_base::inject_fault;
+use millrace_base::limits::{EARLY_SUBMISSION_ACKS_MIN, FULL_DISK_RETRY_MS, ITERATION_CALLS_MAX};
+use millrace_formats::types::{Nanos, ShardId};
+use millrace_io::Env;
+use millrace_io::memory::lending::Allowance;
+use millrace_io::shard_queue::ShardQueueReceiver;
+use millrace_io::shortage::remedy_for;
+use millrace_metadata::controller::call::ReportOfflineLogDirs;
 
 use crate::background_turns::BackgroundTurn;
 use crate::disk_health::DiskMonitor;
-use crate::io::Env;
-use crate::io::shard_queue::ShardQueueReceiver;
-use crate::io::shortage::remedy_for;
-use crate::limits::{EARLY_SUBMISSION_ACKS_MIN, FULL_DISK_RETRY_MS, ITERATION_CALLS_MAX};
 use crate::log_dir_move;
-use crate::memory::lending::Allowance;
-use crate::metadata::controller::call::ReportOfflineLogDirs;
 use crate::partition::append::Clock;
 use crate::prefault::Prefaulter;
 use crate::replica_repair::ReplicaRepair;
@@ -26,10 +28,9 @@ use crate::shard::housekeeping::NamedOffset;
 use crate::shard::{BackgroundWork, Shard};
 use crate::storage::Storage;
 use crate::subscriptions::Publisher;
-use crate::types::{Nanos, ShardId};
 
 /// Creates the server's task on a shard.
-pub type ServerTask<E> = Box<dyn FnOnce(ShardClient<E>) -> Pin<Box<dyn Future<Output = ()>>>>;
+pub type ServerTask = Box<dyn FnOnce(ShardClient) -> Pin<Box<dyn Future<Output = ()>>>>;
 
 /// The state of a shard after it has stopped.
 #[derive(Debug, Default)]
@@ -49,11 +50,11 @@ pub struct ShardShutdown {
 }
 
 /// A shard with its queues and its storage.
-pub struct Driver<E: Env> {
-    env: E,
+pub struct Driver {
+    env: Env,
     shard: Shard,
-    client: ShardClient<E>,
-    storage: Storage<E>,
+    client: ShardClient,
+    storage: Storage,
     disks: DiskMonitor,
     turns: [(BackgroundWork, BackgroundTurn); 2],
     prefaulter: Prefaulter,
@@ -67,14 +68,14 @@ pub struct Driver<E: Env> {
     is_sealed: bool,
 }
 
-impl<E: Env> Driver<E> {
+impl Driver {
     /// A driver for a shard that receives messages from other shards through `receivers`. `client` knows the log
     /// directories already.
     #[must_use]
     pub fn new(
         mut shard: Shard,
-        client: ShardClient<E>,
-        storage: Storage<E>,
+        client: ShardClient,
+        storage: Storage,
         receivers: Vec<ShardQueueReceiver<Message>>,
     ) -> Self {
         let env = client.env().clone();
@@ -115,7 +116,7 @@ impl<E: Env> Driver<E> {
 
     /// Runs the shard until the broker shuts down and everything has been written to disk. Starts `serve` once the
     /// broker is registered.
-    pub async fn run(mut self, mut serve: Option<ServerTask<E>>) -> ShardShutdown {
+    pub async fn run(mut self, mut serve: Option<ServerTask>) -> ShardShutdown {
         while !self.client.is_stopping() {
             let has_more = self.run_iteration();
             self.prefaulter.refill(&self.env, self.shard.tail_bytes());
@@ -175,14 +176,14 @@ impl<E: Env> Driver<E> {
         self.client.signals().activity.set_writing_wal(self.client.shard(), false);
         let now = self.now();
         let mut taken = 0;
-        while taken < ITERATION_CALLS_MAX
+        while taken < ITERATION_CALLS_MAX.get()
             && let Some(event) = self.client.pop()
         {
             self.deliver(now, event);
             taken += 1;
         }
         let receivers = std::mem::take(&mut self.receivers);
-        let messages_max = if self.env.delays_messages() { 0 } else { ITERATION_CALLS_MAX };
+        let messages_max = if self.env.delays_messages() { 0 } else { ITERATION_CALLS_MAX.get() };
         for receiver in &receivers {
             for message in receiver.drain(messages_max) {
                 taken += 1;
@@ -224,7 +225,7 @@ impl<E: Env> Driver<E> {
             .publish(&mut self.shard, &mut |to, notice| self.client.send_notice(to, notice));
         self.execute_effects();
         let is_full = self.client.flush_queues();
-        taken >= ITERATION_CALLS_MAX || is_full
+        taken >= ITERATION_CALLS_MAX.get() || is_full
     }
 
     /// Passes on the turns whose work has ended, and starts the work whose turn has come.
@@ -301,7 +302,7 @@ impl<E: Env> Driver<E> {
             self.env.submit_early();
         }
         effects.drain(..).for_each(|effect| self.execute(effect));
-        effects.shrink_to(ITERATION_CALLS_MAX);
+        effects.shrink_to(ITERATION_CALLS_MAX.get());
         self.effects = effects;
     }
 

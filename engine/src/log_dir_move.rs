@@ -4,10 +4,11 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::io::Env;
-use crate::limits::FULL_DISK_RETRY_MS;
+use millrace_base::limits::FULL_DISK_RETRY_MS;
+use millrace_formats::types::{Nanos, ShardId};
+use millrace_metadata::controller::call::AssignLogDir;
+
 use crate::log::segment::SealedSegment;
-use crate::metadata::controller::call::AssignLogDir;
 use crate::rpc::{CONTROLLER_SHARD, ShardClient};
 use crate::shard::log_dir_moves::{
     AbandonMove, AnnouncePartition, ClosedLog, ContinueMove, CopiedLog, MoveStep,
@@ -15,7 +16,6 @@ use crate::shard::log_dir_moves::{
 };
 use crate::storage::write::copy_log::LogCopy;
 use crate::storage::{Abort, Storage};
-use crate::types::{Nanos, ShardId};
 
 /// Time between two questions to the shard while it writes or seals a segment, in milliseconds.
 const POLL_MS: u64 = 2;
@@ -23,7 +23,7 @@ const POLL_MS: u64 = 2;
 const PAUSE_MS_MAX: u64 = 50;
 
 /// Moves a partition. Each shard moves one partition at a time.
-pub(crate) async fn run<E: Env>(storage: Storage<E>, client: ShardClient<E>, started: StartedMove) {
+pub(crate) async fn run(storage: Storage, client: ShardClient, started: StartedMove) {
     let permit = storage.acquire_move().await;
     let moving = Move { storage: &storage, client: &client, started: &started };
     let (topic, partition) = (&started.topic, started.partition.partition);
@@ -43,13 +43,13 @@ pub(crate) async fn run<E: Env>(storage: Storage<E>, client: ShardClient<E>, sta
     drop(permit);
 }
 
-struct Move<'a, E: Env> {
-    storage: &'a Storage<E>,
-    client: &'a ShardClient<E>,
+struct Move<'a> {
+    storage: &'a Storage,
+    client: &'a ShardClient,
     started: &'a StartedMove,
 }
 
-impl<E: Env> Move<'_, E> {
+impl Move<'_> {
     async fn run(&self) -> Result<(), Abort> {
         let StartedMove { partition, number, dir, target, topic, .. } = self.started;
         let name = (&**topic, partition.partition);
@@ -81,7 +81,7 @@ impl<E: Env> Move<'_, E> {
     }
 
     /// Copies sealed segments until the log is closed.
-    async fn copy_sealed_segments(&self, copy: &LogCopy<E>) -> Result<ClosedLog, Abort> {
+    async fn copy_sealed_segments(&self, copy: &LogCopy) -> Result<ClosedLog, Abort> {
         let mut copied = CopiedLog::default();
         let mut missing = None;
         loop {
@@ -118,7 +118,7 @@ impl<E: Env> Move<'_, E> {
     /// segment shall not be copied any more.
     async fn throttle(
         &self,
-        copy: &LogCopy<E>,
+        copy: &LogCopy,
         copied: CopiedLog,
         current: &SealedSegment,
         (began, written): (Nanos, u64),
@@ -142,7 +142,7 @@ impl<E: Env> Move<'_, E> {
         }
     }
 
-    async fn next_step(&self, copy: &LogCopy<E>, copied: CopiedLog) -> Result<MoveStep, Abort> {
+    async fn next_step(&self, copy: &LogCopy, copied: CopiedLog) -> Result<MoveStep, Abort> {
         let StartedMove { partition, number, .. } = *self.started;
         let call = ContinueMove { partition, number, copied };
         let step = self.client.call(self.client.shard(), call).await;

@@ -7,8 +7,8 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::io::Env;
-use crate::limits::{PREFAULT_BYTES, PREFAULT_RETRY_MS, PREFAULT_TAIL_BYTES_MIN};
+use millrace_base::limits::{PREFAULT_BYTES, PREFAULT_RETRY_MS, PREFAULT_TAIL_BYTES_MIN};
+use millrace_io::Env;
 
 /// Keeps a few free chunks in a shard's pool. If they come too late, because no processor is idle or the background thread is
 /// compacting a log, the shard allocates its own.
@@ -19,9 +19,9 @@ pub(crate) struct Prefaulter {
 
 impl Prefaulter {
     /// Starts to refill the pool if necessary. `tail_bytes` is the memory that the tails of the shard use.
-    pub(crate) fn refill<E: Env>(&self, env: &E, tail_bytes: usize) {
-        if tail_bytes < PREFAULT_TAIL_BYTES_MIN
-            || !env.pool().lacks_free_chunks(PREFAULT_BYTES)
+    pub(crate) fn refill(&self, env: &Env, tail_bytes: usize) {
+        if tail_bytes < PREFAULT_TAIL_BYTES_MIN.get()
+            || !env.pool().lacks_free_chunks(PREFAULT_BYTES.get())
             || self.is_running.replace(true)
         {
             return;
@@ -29,7 +29,10 @@ impl Prefaulter {
         let (own, is_running) = (env.clone(), Rc::clone(&self.is_running));
         env.spawn(async move {
             let pool = Arc::clone(own.pool());
-            match own.compute_in_background(move || pool.prefault_chunks(PREFAULT_BYTES)).await {
+            match own
+                .compute_in_background(move || pool.prefault_chunks(PREFAULT_BYTES.get()))
+                .await
+            {
                 // Only shards use the free lists. They would have to wait for a background thread that is preempted in one.
                 Ok(chunks) => drop(chunks),
                 Err(error) => {
@@ -44,12 +47,13 @@ impl Prefaulter {
 
 #[cfg(test)]
 mod tests {
+    use millrace_base::limits::CHUNK_BYTES;
+    use millrace_io::sim::Sim;
+
     use super::*;
-    use crate::io::sim::Sim;
-    use crate::limits::CHUNK_BYTES;
 
     /// Refills the pool several times, in each round with two calls in a row. Returns the bytes that were added.
-    async fn refilled_bytes(env: &impl Env, prefaulter: &Prefaulter, tail_bytes: usize) -> usize {
+    async fn refilled_bytes(env: &Env, prefaulter: &Prefaulter, tail_bytes: usize) -> usize {
         for _ in 0..3 {
             prefaulter.refill(env, tail_bytes);
             prefaulter.refill(env, tail_bytes);
@@ -63,10 +67,10 @@ mod tests {
         let sim = Sim::new(1);
         let (env, prefaulter) = (sim.env(0), Prefaulter::default());
         let test = async move {
-            assert_eq!(refilled_bytes(&env, &prefaulter, CHUNK_BYTES).await, 0);
+            assert_eq!(refilled_bytes(&env, &prefaulter, CHUNK_BYTES.get()).await, 0);
             for _ in 0..2 {
-                let bytes = refilled_bytes(&env, &prefaulter, PREFAULT_TAIL_BYTES_MIN).await;
-                assert_eq!((bytes, env.pool().used_bytes()), (PREFAULT_BYTES, 0));
+                let bytes = refilled_bytes(&env, &prefaulter, PREFAULT_TAIL_BYTES_MIN.get()).await;
+                assert_eq!((bytes, env.pool().used_bytes()), (PREFAULT_BYTES.get(), 0));
             }
         };
         sim.run(test).unwrap();

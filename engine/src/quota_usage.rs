@@ -9,7 +9,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use crate::types::Nanos;
+use millrace_formats::types::Nanos;
 
 /// The table has 2 MiB.
 const SETS: usize = 8192;

@@ -6,8 +6,10 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use crate::io::Env;
-use crate::metadata::dir_assignments::Replicas;
+use millrace_base::inject_fault;
+use millrace_formats::types::{NodeId, TopicPartition};
+use millrace_metadata::dir_assignments::Replicas;
+
 use crate::rpc::{CONTROLLER_SHARD, RecordSource, ShardClient};
 use crate::shard::call::WithdrawReplicas;
 use crate::shard::event::Event;
@@ -17,7 +19,6 @@ use crate::shard::replication::repairs::{
 use crate::storage::integrity::corrupt_ranges::CorruptSegment;
 use crate::storage::integrity::repair_segment::{SegmentRepair, Sources};
 use crate::storage::{Abort, Storage};
-use crate::types::{NodeId, TopicPartition};
 
 /// The delay before the second attempt. It doubles up to the limit. All times are in milliseconds.
 const RETRY_MS_MIN: u64 = 250;
@@ -29,9 +30,9 @@ const HAND_OVER_MS_MAX: u64 = 5_000;
 const HAND_OVER_CHECK_MS: u64 = 50;
 
 /// The repairs of one shard, for as long as it has corrupt segments.
-pub(crate) struct ReplicaRepair<E: Env> {
-    storage: Storage<E>,
-    client: ShardClient<E>,
+pub(crate) struct ReplicaRepair {
+    storage: Storage,
+    client: ShardClient,
     source: Rc<dyn RecordSource>,
     node_id: NodeId,
     handed_over: BTreeSet<TopicPartition>,
@@ -43,13 +44,9 @@ pub(crate) struct ReplicaRepair<E: Env> {
     was_costly: bool,
 }
 
-impl<E: Env> ReplicaRepair<E> {
+impl ReplicaRepair {
     /// `None` unless the shard can reach other brokers.
-    pub(crate) fn new(
-        storage: &Storage<E>,
-        client: &ShardClient<E>,
-        node_id: NodeId,
-    ) -> Option<Self> {
+    pub(crate) fn new(storage: &Storage, client: &ShardClient, node_id: NodeId) -> Option<Self> {
         let source = client.record_source().filter(|_| !inject_fault!(UploadMissingRecords))?;
         let (storage, client) = (storage.clone(), client.clone());
         let (handed_over, failed) = Default::default();
@@ -143,7 +140,7 @@ impl<E: Env> ReplicaRepair<E> {
 
     async fn replace(
         &mut self,
-        repair: &SegmentRepair<E>,
+        repair: &SegmentRepair,
         plan: &RepairPlan,
     ) -> Result<RepairedSegment, Abort> {
         if !repair.is_needed(plan) {

@@ -19,13 +19,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicIsize, Ordering};
 use std::task::{Context, Poll};
 
-use crate::coordinator::{Markers, SendError, SendId, Token};
-use crate::group::GroupCall;
-use crate::io::Env;
-use crate::io::shard_queue::ShardQueueSender;
-use crate::metadata::MetadataImage;
-use crate::metadata::controller::ControllerCall;
-use crate::metadata::placement::LogDirs;
+use millrace_base::typed_call::TypedCall;
+use millrace_coordinators::coordinator::{Markers, SendError, SendId, Token};
+use millrace_coordinators::group::GroupCall;
+use millrace_coordinators::transaction::TransactionCall;
+use millrace_formats::types::{Nanos, ShardId, TopicPartition, Uuid};
+use millrace_io::Env;
+use millrace_io::shard_queue::ShardQueueSender;
+use millrace_metadata::MetadataImage;
+use millrace_metadata::controller::ControllerCall;
+use millrace_metadata::placement::LogDirs;
+use outbox::Outbox;
+pub use record_source::RecordSource;
+use reply_slots::ReplySlots;
+use server_queue::ServerQueue;
+
 use crate::shard::call::{
     Call, CallGroup, CallServer, CallTransaction, Caller, CoordinatorError, LogDirOffline, Reply,
     ReplyTo,
@@ -34,13 +42,6 @@ use crate::shard::event::Event;
 use crate::shard::{CommitMessage, RecoveredState};
 use crate::signals::{BrokerSignals, ShardWakeUp};
 use crate::subscriptions::{Notice, SubscriberId, Subscriptions};
-use crate::transaction::TransactionCall;
-use crate::typed_call::TypedCall;
-use crate::types::{Nanos, ShardId, TopicPartition, Uuid};
-use outbox::Outbox;
-pub use record_source::RecordSource;
-use reply_slots::ReplySlots;
-use server_queue::ServerQueue;
 
 /// The shard that hosts the controller.
 pub const CONTROLLER_SHARD: ShardId = 0;
@@ -117,8 +118,8 @@ pub struct ClientStats {
     pub cross_shard_messages: u64,
 }
 
-struct Inner<E: Env> {
-    env: E,
+struct Inner {
+    env: Env,
     shard: ShardId,
     shards: ShardId,
     inbox: RefCell<VecDeque<Event>>,
@@ -140,19 +141,19 @@ struct Inner<E: Env> {
 }
 
 /// A handle for calls from one shard to all shards. Cheap to clone.
-pub struct ShardClient<E: Env>(Rc<Inner<E>>);
+pub struct ShardClient(Rc<Inner>);
 
-impl<E: Env> Clone for ShardClient<E> {
+impl Clone for ShardClient {
     fn clone(&self) -> Self {
         Self(Rc::clone(&self.0))
     }
 }
 
-impl<E: Env> ShardClient<E> {
+impl ShardClient {
     /// A client on `shard`. `queues` has the queue to each shard, and `None` for `shard` itself.
     #[must_use]
     pub fn new(
-        env: E,
+        env: Env,
         shard: ShardId,
         queues: Vec<Option<ShardQueueSender<Message>>>,
         signals: BrokerSignals,
@@ -181,7 +182,7 @@ impl<E: Env> ShardClient<E> {
 
     /// Files, network, clock and tasks of this shard.
     #[must_use]
-    pub fn env(&self) -> &E {
+    pub fn env(&self) -> &Env {
         &self.0.env
     }
 
@@ -275,15 +276,12 @@ impl<E: Env> ShardClient<E> {
 
     /// Calls a shard. The call is on its way when this returns, and a shard receives calls in the order
     /// in which they were made. Dropping the future discards the reply; it does not cancel the call.
-    pub fn call<C: TypedCall<Call>>(&self, shard: ShardId, call: C) -> PendingReply<E, C> {
+    pub fn call<C: TypedCall<Call>>(&self, shard: ShardId, call: C) -> PendingReply<C> {
         self.call_with(shard, call, None)
     }
 
     /// Makes calls whose caller waits for all replies. Some may only arrive with the last one, so that the shard wakes up once.
-    pub fn call_all<C: TypedCall<Call>>(
-        &self,
-        calls: Vec<(ShardId, C)>,
-    ) -> Vec<PendingReply<E, C>> {
+    pub fn call_all<C: TypedCall<Call>>(&self, calls: Vec<(ShardId, C)>) -> Vec<PendingReply<C>> {
         let remote = calls.iter().filter(|(shard, _)| *shard != self.0.shard).count();
         let countdown = (remote > 1).then(|| Countdown::new(remote));
         calls
@@ -297,7 +295,7 @@ impl<E: Env> ShardClient<E> {
         shard: ShardId,
         call: C,
         countdown: Option<&Countdown>,
-    ) -> PendingReply<E, C> {
+    ) -> PendingReply<C> {
         let call = call.into_call();
         let index = self.0.replies.reserve();
         let token = Token(index as u64);
@@ -321,7 +319,7 @@ impl<E: Env> ShardClient<E> {
     pub fn call_controller<C: TypedCall<ControllerCall>>(
         &self,
         call: C,
-    ) -> impl Future<Output = Result<C::Reply, LogDirOffline>> + use<E, C> {
+    ) -> impl Future<Output = Result<C::Reply, LogDirOffline>> + use<C> {
         let reply = self.call(CONTROLLER_SHARD, call.into_call());
         async move { reply.await.map(C::unwrap_reply) }
     }
@@ -331,7 +329,7 @@ impl<E: Env> ShardClient<E> {
         &self,
         partition: TopicPartition,
         call: C,
-    ) -> impl Future<Output = Result<C::Reply, CoordinatorError>> + use<E, C> {
+    ) -> impl Future<Output = Result<C::Reply, CoordinatorError>> + use<C> {
         let call = CallGroup { partition: partition.partition, call: call.into_call() };
         let reply = self.call(self.owner(partition), call);
         async move { reply.await.map(C::unwrap_reply) }
@@ -342,7 +340,7 @@ impl<E: Env> ShardClient<E> {
         &self,
         partition: TopicPartition,
         call: C,
-    ) -> impl Future<Output = Result<C::Reply, CoordinatorError>> + use<E, C> {
+    ) -> impl Future<Output = Result<C::Reply, CoordinatorError>> + use<C> {
         let call = CallTransaction { partition, call: call.into_call() };
         let reply = self.call(self.owner(partition), call);
         async move { reply.await.map(C::unwrap_reply) }
@@ -525,14 +523,14 @@ impl<E: Env> ShardClient<E> {
 }
 
 /// The reply to a call, as a future.
-pub struct PendingReply<E: Env, C> {
-    client: ShardClient<E>,
+pub struct PendingReply<C> {
+    client: ShardClient,
     index: usize,
     is_done: bool,
     call: PhantomData<fn(C)>,
 }
 
-impl<E: Env, C: TypedCall<Call>> Future for PendingReply<E, C> {
+impl<C: TypedCall<Call>> Future for PendingReply<C> {
     type Output = C::Reply;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<C::Reply> {
@@ -542,7 +540,7 @@ impl<E: Env, C: TypedCall<Call>> Future for PendingReply<E, C> {
     }
 }
 
-impl<E: Env, C> Drop for PendingReply<E, C> {
+impl<C> Drop for PendingReply<C> {
     fn drop(&mut self) {
         if !self.is_done {
             self.client.0.replies.abandon(self.index);

@@ -6,16 +6,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering, fence};
 use std::task::Waker;
 
+use millrace_formats::types::{Nanos, ShardId};
+use millrace_io::Wake;
+use millrace_io::disk_turns::DiskQueues;
+use millrace_io::event::Event;
+use millrace_io::memory::lending::Lenders;
+use millrace_io::write_progress::WriteProgress;
+
 use crate::background_turns::BackgroundTurns;
 use crate::disk_health::DiskHealth;
-use crate::io::Wake;
-use crate::io::disk_turns::DiskQueues;
-use crate::io::notify::Notify;
-use crate::io::write_progress::WriteProgress;
-use crate::memory::lending::Lenders;
 use crate::quota_usage::QuotaUsage;
 use crate::shard::follower_fetches::FollowerFetches;
-use crate::types::{Nanos, ShardId};
 use crate::wakers::Wakers;
 
 /// The signals of one broker. Clones share them.
@@ -374,8 +375,8 @@ impl Watchdog {
 pub struct ShardWakeUp {
     shard: ShardId,
     watchdog: Watchdog,
-    notify: Notify,
-    console: Notify,
+    notify: Event,
+    console: Event,
     foreign: Arc<ForeignWake>,
     /// The tasks that have asked for a [`Self::foreign_waker`] since its last use.
     foreign_waiters: RefCell<Vec<Waker>>,
@@ -400,8 +401,8 @@ impl ShardWakeUp {
         Self {
             shard,
             watchdog,
-            notify: Notify::new(),
-            console: Notify::new(),
+            notify: Event::default(),
+            console: Event::default(),
             foreign: Arc::new(ForeignWake { is_pending: AtomicBool::new(false), shard, wakers }),
             foreign_waiters: RefCell::default(),
         }
@@ -420,19 +421,19 @@ impl ShardWakeUp {
     /// Waits until another thread wakes the shard, or returns at once if one has since the last call. At most one
     /// task may wait.
     pub async fn wait(&self) {
-        self.notify.notified().await;
+        self.notify.wait().await;
     }
 
     /// Like [`Self::wait`], for the task that serves the web console.
     pub async fn wait_as_console(&self) {
-        self.console.notified().await;
+        self.console.wait().await;
     }
 
     /// Passes a wake-up on to the waiting tasks. Runs once per event-loop iteration.
     pub(crate) fn poll(&self) {
         if self.watchdog.take_pending(self.shard) {
-            self.notify.notify();
-            self.console.notify();
+            self.notify.raise();
+            self.console.raise();
         }
         let is_pending = &self.foreign.is_pending;
         if is_pending.load(Ordering::Relaxed) && is_pending.swap(false, Ordering::SeqCst) {

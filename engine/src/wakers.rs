@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::io::Wake;
-use crate::types::ShardId;
+use millrace_formats::types::ShardId;
+use millrace_io::Wake;
 
 /// The wakers of all shards.
 #[derive(Clone)]

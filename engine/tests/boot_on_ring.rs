@@ -7,17 +7,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use millrace_engine::boot::lock::{DirLock, DirLocks, LockError};
 use millrace_engine::boot::{EngineSettings, ShardServer, start};
-use millrace_engine::io::Env;
-use millrace_engine::io::ring::RingEnv;
-use millrace_engine::metadata::controller::call::{CreateTopics, NewTopic};
-use millrace_engine::record::batch::BatchHeader;
-use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
 use millrace_engine::rpc::ShardClient;
 use millrace_engine::shard::call::{
     Acks, Append, AppendItem, AppendOrigin, Isolation, Read, ReadError, ReadItem, Reader,
 };
-use millrace_engine::topic_config::TopicConfig;
-use millrace_engine::types::{ShardId, TopicPartition};
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
+use millrace_formats::types::{ShardId, TopicPartition};
+use millrace_metadata::controller::call::{CreateTopics, NewTopic};
+use millrace_metadata::topic_config::TopicConfig;
 
 fn settings(log_dir: &Path, shards: ShardId) -> EngineSettings {
     EngineSettings {
@@ -35,7 +33,7 @@ fn batch(text: &str, bytes: usize) -> Bytes {
     builder.finish()
 }
 
-async fn create(client: &ShardClient<RingEnv>, name: &str, partitions: i32) {
+async fn create(client: &ShardClient, name: &str, partitions: i32) {
     let topic = NewTopic {
         name: name.to_owned(),
         partitions,
@@ -47,7 +45,7 @@ async fn create(client: &ShardClient<RingEnv>, name: &str, partitions: i32) {
     assert!(results.iter().all(|result| result.result.is_ok()), "{results:?}");
 }
 
-async fn append(client: &ShardClient<RingEnv>, partition: TopicPartition, records: Bytes) -> i64 {
+async fn append(client: &ShardClient, partition: TopicPartition, records: Bytes) -> i64 {
     let append = Append {
         items: vec![AppendItem { partition, records }],
         acks: Acks::All,
@@ -58,7 +56,7 @@ async fn append(client: &ShardClient<RingEnv>, partition: TopicPartition, record
     reply.results[0].as_ref().expect("the append is good").base_offset
 }
 
-async fn read(client: &ShardClient<RingEnv>, partition: TopicPartition, offset: i64) -> Vec<u8> {
+async fn read(client: &ShardClient, partition: TopicPartition, offset: i64) -> Vec<u8> {
     let item = ReadItem {
         partition,
         offset,
@@ -85,7 +83,7 @@ async fn read(client: &ShardClient<RingEnv>, partition: TopicPartition, offset: 
     }
 }
 
-fn partition(client: &ShardClient<RingEnv>, index: i32) -> TopicPartition {
+fn partition(client: &ShardClient, index: i32) -> TopicPartition {
     let image = client.image();
     let topic = image.topics.by_name("orders").expect("the topic is there");
     TopicPartition { topic_id: topic.id, partition: index }
@@ -94,7 +92,7 @@ fn partition(client: &ShardClient<RingEnv>, index: i32) -> TopicPartition {
 /// Runs `work` on shard 0 of a broker, then stops it cleanly.
 fn with_broker<W, F>(dir: &Path, shards: ShardId, work: W)
 where
-    W: Fn(ShardClient<RingEnv>) -> F + Clone + Send + 'static,
+    W: Fn(ShardClient) -> F + Clone + Send + 'static,
     F: Future<Output = ()> + 'static,
 {
     with_settings(settings(dir, shards), work);
@@ -103,11 +101,11 @@ where
 /// The same with other settings.
 fn with_settings<W, F>(settings: EngineSettings, work: W)
 where
-    W: Fn(ShardClient<RingEnv>) -> F + Clone + Send + 'static,
+    W: Fn(ShardClient) -> F + Clone + Send + 'static,
     F: Future<Output = ()> + 'static,
 {
     let (done, finished): (Sender<()>, _) = channel();
-    let serve = move |shard: ShardId| -> ShardServer<RingEnv> {
+    let serve = move |shard: ShardId| -> ShardServer {
         let (work, done) = (work.clone(), done.clone());
         Box::new(move |client, _identity| {
             Box::pin(async move {
@@ -228,7 +226,7 @@ fn log_dir_stays_locked_until_the_last_ring_has_stopped() {
         rustix::fs::fcntl_lock(file, rustix::fs::FlockOperation::NonBlockingLockExclusive)
     };
     let settings = EngineSettings { lock_files: locks.files(), ..settings(&dir, 2) };
-    let serve = |_: ShardId| -> ShardServer<RingEnv> { Box::new(|_, _| Box::pin(async {})) };
+    let serve = |_: ShardId| -> ShardServer { Box::new(|_, _| Box::pin(async {})) };
     let (running, stop, _) = start(settings, None, &|| false, serve).expect("the broker starts");
     drop(locks);
     let early = DirLock::acquire_within(&dir, Duration::from_millis(10));
@@ -249,7 +247,7 @@ fn log_dir_stays_locked_until_the_last_ring_has_stopped() {
 fn failed_registration_ends_the_start() {
     let dir = scratch("refused");
     let settings = EngineSettings { node_id: -1, ..settings(&dir, 2) };
-    let serve = |_: ShardId| -> ShardServer<RingEnv> { Box::new(|_, _| Box::pin(async {})) };
+    let serve = |_: ShardId| -> ShardServer { Box::new(|_, _| Box::pin(async {})) };
     let Err(error) = start(settings, None, &|| false, serve) else { panic!("it starts") };
     assert!(error.to_string().contains("cannot be negative"), "{error}");
 }

@@ -6,18 +6,18 @@ use std::sync::Arc;
 
 use allocation_counter::measure;
 use bytes::Bytes;
+use millrace_base::limits::{BLOCK_BYTES, DIRECT_APPEND_BYTES_MAX, SHARD_QUEUE_MESSAGES_MAX};
 use millrace_engine::boot::connect_shards;
-use millrace_engine::io::Wake;
-use millrace_engine::limits::{BLOCK_BYTES, DIRECT_APPEND_BYTES_MAX, SHARD_QUEUE_MESSAGES_MAX};
-use millrace_engine::memory::Pool;
 use millrace_engine::partition::append::Clock;
 use millrace_engine::partition::commit::CommitPlan;
 use millrace_engine::partition::{Partition, RecoveredLog};
-use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
 use millrace_engine::rpc::Message;
 use millrace_engine::shard::PendingAppend;
-use millrace_engine::topic_config::TopicConfig;
-use millrace_engine::types::{Nanos, TopicPartition, Uuid};
+use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
+use millrace_formats::types::{Nanos, TopicPartition, Uuid};
+use millrace_io::Wake;
+use millrace_io::memory::Pool;
+use millrace_metadata::topic_config::TopicConfig;
 
 /// In bytes, without the copy of the last, partial block.
 const IDLE_PARTITION_BYTES_MAX: u64 = 2 * 1024;
@@ -45,7 +45,10 @@ fn append_and_release_memory(
     let now = Clock { monotonic: Nanos::default(), wall_ms: 1_000 };
     for batch in batches {
         let end = partition.append_internal(pool, now, batch).end;
-        assert!(matches!(partition.plan_commit(true, DIRECT_APPEND_BYTES_MAX), CommitPlan::Wal(_)));
+        assert!(matches!(
+            partition.plan_commit(true, DIRECT_APPEND_BYTES_MAX.get()),
+            CommitPlan::Wal(_)
+        ));
         partition.advance_durable(end);
     }
     for write in partition.write_scheduled() {
@@ -84,7 +87,7 @@ fn cross_shard_queues_take_the_same_memory_per_shard_with_many_shards() {
     for shards in [2, 15, 127] {
         let wakes = vec![Arc::new(Asleep) as Arc<dyn Wake>; shards];
         let bytes = measure(|| drop(connect_shards(&wakes))).bytes_max / shards as u64;
-        let bound = 3 * SHARD_QUEUE_MESSAGES_MAX * size_of::<Message>();
+        let bound = 3 * SHARD_QUEUE_MESSAGES_MAX.get() * size_of::<Message>();
         assert!(bytes <= bound as u64 + 65_536, "{bytes} bytes for each of {shards} shards");
     }
 }

@@ -4,10 +4,9 @@ use std::path::PathBuf;
 
 use clap::Parser;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-
-use crate::config::container::Container;
-use crate::config::initial_users::INITIAL_USERS;
-use crate::config::{self, ConfigErrors, HostEnvironment, LoadedConfig};
+use millrace_config::container::Container;
+use millrace_config::initial_users::INITIAL_USERS;
+use millrace_config::{self as config, ConfigErrors, HostEnvironment, LoadedConfig};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -93,8 +92,9 @@ impl Cli {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use clap::CommandFactory;
+
+    use super::*;
 
     #[test]
     fn arguments_are_those_of_kafka_server_start() {

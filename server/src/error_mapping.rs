@@ -1,16 +1,16 @@
 //! Maps errors of the engine to Kafka's error codes. The matches are exhaustive, so that a new error does not compile
 //! until it has an error code.
 
-use millrace_engine::group::GroupError;
-use millrace_engine::metadata::controller::ControllerError;
+use millrace_coordinators::group::GroupError;
+use millrace_coordinators::share::coordinator::StateError;
+use millrace_coordinators::share::partition::AcknowledgeError;
+use millrace_coordinators::transaction::TransactionError;
 use millrace_engine::partition::AppendError;
 use millrace_engine::partition::producers::ProducerError;
-use millrace_engine::record::validate::{BatchValidationError, RejectedRecord};
 use millrace_engine::shard::call::{CoordinatorError, LogDirOffline, ReadError};
 use millrace_engine::shard::log_dir_moves::MoveError;
-use millrace_engine::share::coordinator::StateError;
-use millrace_engine::share::partition::AcknowledgeError;
-use millrace_engine::transaction::TransactionError;
+use millrace_formats::record::validate::{BatchValidationError, RejectedRecord};
+use millrace_metadata::controller::ControllerError;
 
 use crate::protocol::ErrorCode;
 

@@ -1,16 +1,15 @@
 //! Splits requests into calls to several shards, and routes calls to coordinators.
 
-use millrace_engine::group::call::GroupError;
-use millrace_engine::group::{GroupCall, partition_for};
-use millrace_engine::io::Env;
-use millrace_engine::metadata::controller::offsets_topic::OffsetsTopic;
-use millrace_engine::metadata::controller::topic_name::{SHARE_GROUP_STATE, TRANSACTION_STATE};
+use millrace_base::typed_call::TypedCall;
+use millrace_coordinators::group::call::GroupError;
+use millrace_coordinators::group::{GroupCall, partition_for};
+use millrace_coordinators::share::state::ShareKey;
+use millrace_coordinators::transaction::{TransactionCall, TransactionError};
 use millrace_engine::rpc::{PendingReply, ShardClient};
 use millrace_engine::shard::call::{Call, CoordinatorError};
-use millrace_engine::share::state::ShareKey;
-use millrace_engine::transaction::{TransactionCall, TransactionError};
-use millrace_engine::typed_call::TypedCall;
-use millrace_engine::types::{ShardId, TopicId, TopicPartition};
+use millrace_formats::types::{ShardId, TopicId, TopicPartition};
+use millrace_metadata::controller::offsets_topic::OffsetsTopic;
+use millrace_metadata::controller::topic_name::{SHARE_GROUP_STATE, TRANSACTION_STATE};
 
 use crate::error_mapping::ToErrorCode;
 use crate::protocol::ErrorCode;
@@ -19,18 +18,18 @@ use crate::protocol::ErrorCode;
 pub const CONTROLLER_SHARD: ShardId = 0;
 
 /// One call to each shard that owns some of the requested partitions.
-pub enum Scatter<E: Env, C> {
+pub enum Scatter<C> {
     /// The number of items, and the call to the one shard that owns them all.
-    One(usize, PendingReply<E, C>),
+    One(usize, PendingReply<C>),
     /// Each call, with the indexes of its items.
-    Several(Vec<(Vec<usize>, PendingReply<E, C>)>),
+    Several(Vec<(Vec<usize>, PendingReply<C>)>),
 }
 
-impl<E: Env, C: TypedCall<Call>> Scatter<E, C> {
+impl<C: TypedCall<Call>> Scatter<C> {
     /// Groups `items` by the shards that own their partitions, and sends one call to each of these shards. All calls
     /// have been sent when this returns.
     pub fn begin<T>(
-        client: &ShardClient<E>,
+        client: &ShardClient,
         items: impl IntoIterator<Item = (TopicPartition, T)>,
         call: impl Fn(Vec<T>) -> C,
     ) -> Self {
@@ -65,7 +64,7 @@ impl<E: Env, C: TypedCall<Call>> Scatter<E, C> {
     }
 
     /// Like [`Scatter::begin`], with a call of its own for each item.
-    pub fn begin_each(client: &ShardClient<E>, calls: Vec<(TopicPartition, C)>) -> Self {
+    pub fn begin_each(client: &ShardClient, calls: Vec<(TopicPartition, C)>) -> Self {
         let send =
             |(index, (partition, call))| (vec![index], client.call(client.owner(partition), call));
         Self::Several(calls.into_iter().enumerate().map(send).collect())
@@ -106,8 +105,8 @@ impl<E: Env, C: TypedCall<Call>> Scatter<E, C> {
 ///
 /// # Errors
 /// [`CoordinatorError`] if the coordinator is not available, or `__consumer_offsets` does not exist yet.
-pub async fn call_group<E: Env, C: TypedCall<GroupCall>>(
-    client: &ShardClient<E>,
+pub async fn call_group<C: TypedCall<GroupCall>>(
+    client: &ShardClient,
     group_id: &str,
     call: C,
 ) -> Result<C::Reply, CoordinatorError> {
@@ -117,7 +116,7 @@ pub async fn call_group<E: Env, C: TypedCall<GroupCall>>(
 
 /// The log of a group's coordinator, if `__consumer_offsets` exists.
 #[must_use]
-pub fn group_partition<E: Env>(client: &ShardClient<E>, group_id: &str) -> Option<TopicPartition> {
+pub fn group_partition(client: &ShardClient, group_id: &str) -> Option<TopicPartition> {
     let (topic_id, partitions) = offsets_topic(client)?;
     Some(TopicPartition { topic_id, partition: partition_for(group_id, partitions) })
 }
@@ -126,8 +125,8 @@ pub fn group_partition<E: Env>(client: &ShardClient<E>, group_id: &str) -> Optio
 ///
 /// # Errors
 /// The error code for the [`CoordinatorError`] or [`GroupError`].
-pub async fn try_call_group<E: Env, C, T>(
-    client: &ShardClient<E>,
+pub async fn try_call_group<C, T>(
+    client: &ShardClient,
     group_id: &str,
     call: C,
 ) -> Result<T, ErrorCode>
@@ -139,8 +138,8 @@ where
 }
 
 /// Calls all group coordinators of this broker. Returns no replies if `__consumer_offsets` does not exist yet.
-pub async fn call_all_groups<E: Env, C: TypedCall<GroupCall> + Clone>(
-    client: &ShardClient<E>,
+pub async fn call_all_groups<C: TypedCall<GroupCall> + Clone>(
+    client: &ShardClient,
     call: &C,
 ) -> Vec<Result<C::Reply, CoordinatorError>> {
     let Some((topic_id, partitions)) = offsets_topic(client) else { return Vec::new() };
@@ -156,31 +155,24 @@ pub async fn call_all_groups<E: Env, C: TypedCall<GroupCall> + Clone>(
 
 /// The partition of `__consumer_offsets` that stores a group, if the topic exists.
 #[must_use]
-pub fn coordinator_partition<E: Env>(client: &ShardClient<E>, group_id: &str) -> Option<i32> {
+pub fn coordinator_partition(client: &ShardClient, group_id: &str) -> Option<i32> {
     group_partition(client, group_id).map(|log| log.partition)
 }
 
 /// The partition of `__transaction_state` that stores a transactional id, if the topic exists. Its leader is the coordinator.
 #[must_use]
-pub fn transaction_partition<E: Env>(client: &ShardClient<E>, id: &str) -> Option<TopicPartition> {
+pub fn transaction_partition(client: &ShardClient, id: &str) -> Option<TopicPartition> {
     partition_of_key(client, TRANSACTION_STATE, id)
 }
 
 /// The partition of `__share_group_state` that stores a share partition, if the topic exists. Its leader is the coordinator.
 #[must_use]
-pub fn share_state_partition<E: Env>(
-    client: &ShardClient<E>,
-    key: &ShareKey,
-) -> Option<TopicPartition> {
+pub fn share_state_partition(client: &ShardClient, key: &ShareKey) -> Option<TopicPartition> {
     partition_of_key(client, SHARE_GROUP_STATE, &key.to_string())
 }
 
 /// Kafka spreads the keys of all coordinators like groups.
-fn partition_of_key<E: Env>(
-    client: &ShardClient<E>,
-    topic: &str,
-    key: &str,
-) -> Option<TopicPartition> {
+fn partition_of_key(client: &ShardClient, topic: &str, key: &str) -> Option<TopicPartition> {
     let image = client.image();
     let topic = image.topics.by_name(topic)?;
     let partition = partition_for(key, i32::try_from(topic.partitions.len()).ok()?);
@@ -191,8 +183,8 @@ fn partition_of_key<E: Env>(
 ///
 /// # Errors
 /// If the id is empty, or its coordinator is not available on this broker.
-pub async fn call_transaction<E: Env, C: TypedCall<TransactionCall>>(
-    client: &ShardClient<E>,
+pub async fn call_transaction<C: TypedCall<TransactionCall>>(
+    client: &ShardClient,
     id: &str,
     call: C,
 ) -> Result<C::Reply, ErrorCode> {
@@ -207,8 +199,8 @@ pub async fn call_transaction<E: Env, C: TypedCall<TransactionCall>>(
 ///
 /// # Errors
 /// The error code for the [`CoordinatorError`] or [`TransactionError`].
-pub async fn try_call_transaction<E: Env, C, T>(
-    client: &ShardClient<E>,
+pub async fn try_call_transaction<C, T>(
+    client: &ShardClient,
     id: &str,
     call: C,
 ) -> Result<T, ErrorCode>
@@ -218,6 +210,6 @@ where
     call_transaction(client, id, call).await?.map_err(|error| error.error_code())
 }
 
-fn offsets_topic<E: Env>(client: &ShardClient<E>) -> Option<(TopicId, i32)> {
+fn offsets_topic(client: &ShardClient) -> Option<(TopicId, i32)> {
     OffsetsTopic::of(&client.image()).map(|topic| (topic.id, topic.partitions_in_use()))
 }

@@ -11,14 +11,13 @@ pub(crate) mod stalled_disks;
 
 use std::cell::Cell;
 
-use millrace_engine::io::Env;
 use millrace_engine::rpc::ShardClient;
 use millrace_engine::shard::call::{Isolation, ReadError, ReadItem, ReadPart, Reader};
 use millrace_engine::subscriptions::{AwaitedLog, DelayedFetch};
-use millrace_engine::types::{Nanos, ShardId};
+use millrace_formats::types::{Nanos, ShardId};
+use millrace_io::event::race;
 use millrace_tiering::read::FetchLimits;
 
-use crate::event::race;
 use crate::limits::{FETCH_BYTES_MIN, FETCH_MEMORY_DIVISOR};
 use crate::memory_budget::Reservation;
 use crate::remote_reads;
@@ -69,8 +68,8 @@ struct Found {
 }
 
 /// Reads the partitions of one Fetch request.
-pub struct FetchReader<'a, E: Env> {
-    client: &'a ShardClient<E>,
+pub struct FetchReader<'a> {
+    client: &'a ShardClient,
     bounds: Bounds,
     started: Nanos,
     targets: Vec<PartitionRead>,
@@ -82,10 +81,10 @@ pub struct FetchReader<'a, E: Env> {
     awaited_shard: Cell<ShardId>,
 }
 
-impl<'a, E: Env> FetchReader<'a, E> {
+impl<'a> FetchReader<'a> {
     /// `targets` have the order of the request.
     pub fn new(
-        client: &'a ShardClient<E>,
+        client: &'a ShardClient,
         bounds: Bounds,
         started: Nanos,
         targets: Vec<PartitionRead>,
@@ -223,7 +222,7 @@ impl<'a, E: Env> FetchReader<'a, E> {
 
 /// How much memory one fetch may reserve now.
 pub(crate) fn affordable_bytes(memory: &Reservation) -> usize {
-    (memory.budget().free() / FETCH_MEMORY_DIVISOR).max(FETCH_BYTES_MIN)
+    (memory.budget().free() / FETCH_MEMORY_DIVISOR).max(FETCH_BYTES_MIN.get())
 }
 
 /// Removes the batches that exceed the limits of the whole response. `items` and `results` have the same order.
@@ -249,8 +248,8 @@ fn enforce_limits<'a>(
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use millrace_engine::record::builder::{BatchOptions, single_record};
-    use millrace_engine::types::{Offset, TopicPartition, Uuid};
+    use millrace_formats::record::builder::{BatchOptions, single_record};
+    use millrace_formats::types::{Offset, TopicPartition, Uuid};
 
     use super::*;
 

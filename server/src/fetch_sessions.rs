@@ -12,8 +12,8 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use millrace_engine::codec::Str;
-use millrace_engine::types::{LeaderEpoch, Nanos, Offset, ShardId, TopicPartition, Uuid};
+use millrace_formats::codec::Str;
+use millrace_formats::types::{LeaderEpoch, Nanos, Offset, ShardId, TopicPartition, Uuid};
 
 use self::cache::{Cache, Slot};
 use crate::protocol::ErrorCode;

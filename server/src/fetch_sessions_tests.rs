@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use bytes::Bytes;
-use millrace_engine::codec::Records;
+use millrace_formats::codec::Records;
 
 use super::cache::{ABANDONED_MS, EVICTION_MS, FULL_MS};
 use super::*;

@@ -2,10 +2,10 @@
 
 use std::pin::pin;
 
-use millrace_engine::io::Env;
-use millrace_engine::types::Nanos;
+use millrace_formats::types::Nanos;
+use millrace_io::Env;
+use millrace_io::event::race;
 
-use crate::event::race;
 use crate::limits::{
     HANDSHAKE_LAST_POLL_MS, HANDSHAKE_RECEIVE_BYTES, STALL_CHECK_INTERVAL_MS, STALL_TIMEOUT_MS,
 };
@@ -43,9 +43,9 @@ impl HandshakeMemory {
 
     /// Waits for `receive`, unless the client has used up its time and others wait for memory. Even then, bytes that have arrived are
     /// received, because the shard may have been late.
-    pub(crate) async fn watch<E: Env, T>(
+    pub(crate) async fn watch<T>(
         &mut self,
-        env: &E,
+        env: &Env,
         receive: impl Future<Output = T>,
     ) -> Result<T, SlowHandshake> {
         let mut receive = pin!(receive);
@@ -68,7 +68,7 @@ impl HandshakeMemory {
 }
 
 /// Polls `receive` before it looks at the deadline.
-async fn until<T>(env: &impl Env, deadline: Nanos, receive: impl Future<Output = T>) -> Option<T> {
+async fn until<T>(env: &Env, deadline: Nanos, receive: impl Future<Output = T>) -> Option<T> {
     let timeout = async {
         env.sleep_until(deadline).await;
         None

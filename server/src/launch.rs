@@ -30,8 +30,10 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use millrace_config::tls::ListenerTlsError;
+use millrace_config::{BrokerConfig, Level, LoadedConfig, document};
 use millrace_engine::boot::lock::DirLocks;
-use millrace_engine::io::backend::BackendChoice;
+use millrace_io::backend::BackendChoice;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
@@ -45,10 +47,8 @@ use self::open_files::{Descriptors, TooFewDescriptors};
 #[cfg_attr(doc, doc(hidden))]
 pub use self::shard_server::ServerTemplate;
 use self::termination::TerminationSignals;
-use crate::admin::{AdminError, AdminListener};
 use crate::cli::Cli;
-use crate::config::tls::ListenerTlsError;
-use crate::config::{BrokerConfig, Level, LoadedConfig, document};
+use crate::http::{AdminError, AdminListener};
 use crate::log_levels;
 use crate::repeated_warnings::RepeatedWarnings;
 
@@ -66,10 +66,7 @@ pub enum LaunchError {
         source: io::Error,
     },
     /// A single node would begin a new metadata log, and quarantine the partitions that the existing one describes.
-    #[error(
-        "the metadata log is in {}, but a single node does not support metadata.log.dir: move that directory to {}",
-        found.display(), expected.display()
-    )]
+    #[error("{}", millrace_config::storage::misplaced_metadata_log(found, expected))]
     MetadataLogDir {
         /// The log in `metadata.log.dir`.
         found: PathBuf,
@@ -214,7 +211,7 @@ fn log_start_failure(config: &BrokerConfig, error: &LaunchError) {
     tracing::error!("cannot start the {role}: {error}");
 }
 
-fn log_notice(notice: &crate::config::Notice) {
+fn log_notice(notice: &millrace_config::Notice) {
     match notice.level {
         Level::Info => tracing::info!("{notice}"),
         Level::Warning => tracing::warn!("{notice}"),

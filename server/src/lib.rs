@@ -5,24 +5,22 @@
 //! Later releases keep their paths and signatures (`docs/reference/rust-api.md`).
 //! The hidden modules are internal, and may change in any release.
 
-mod admin;
 #[cfg_attr(doc, doc(hidden))]
 pub mod api;
 pub mod cli;
 #[cfg_attr(doc, doc(hidden))]
 pub mod cluster;
-pub mod config;
 mod console;
 #[cfg_attr(doc, doc(hidden))]
 pub mod controller;
 #[cfg_attr(doc, doc(hidden))]
 pub mod document;
 mod error_mapping;
-mod event;
 mod fanout;
 mod fetch_reader;
 mod fetch_sessions;
 mod handshake_memory;
+mod http;
 pub mod launch;
 #[cfg_attr(doc, doc(hidden))]
 pub mod limits;
@@ -40,6 +38,8 @@ mod tiering;
 mod tiering_calls;
 mod tls_stream;
 
+#[doc(inline)]
+pub use millrace_config as config;
 #[cfg_attr(doc, doc(hidden))]
 pub use millrace_formats::{deprecated, user_file};
 pub use millrace_protocol as protocol;

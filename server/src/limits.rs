@@ -1,6 +1,7 @@
 //! Limits and intervals of the server. The engine has its own `limits.rs`.
 
-use millrace_engine::limits::CHUNK_BYTES;
+use millrace_base::Limit;
+use millrace_base::limits::CHUNK_BYTES;
 
 /// Maximum number of Produce requests in flight per connection.
 pub const PIPELINED_REQUESTS_MAX: usize = 64;
@@ -65,9 +66,6 @@ pub const MEMORY_ADVANCE_DIVISOR: usize = 32;
 /// The most that one shard takes ahead of its needs. Bytes.
 pub const MEMORY_ADVANCE_BYTES_MAX: usize = 256 * 1024;
 
-/// Part of `millrace.memory.bytes` for requests in flight, unless `queued.max.request.bytes` is set.
-pub const REQUEST_MEMORY_DIVISOR: u64 = 4;
-
 /// Part of `millrace.memory.bytes` for records in fetch responses that have not been sent yet.
 pub const RESPONSE_MEMORY_DIVISOR: u64 = 8;
 
@@ -80,7 +78,7 @@ pub const CACHE_MEMORY_DIVISOR: u64 = 16;
 pub const FETCH_MEMORY_DIVISOR: usize = 6;
 
 /// What a fetch may reserve even if little memory is free. Bytes.
-pub const FETCH_BYTES_MIN: usize = 2 * CHUNK_BYTES;
+pub const FETCH_BYTES_MIN: Limit<usize> = Limit::new(2 * CHUNK_BYTES.usual, 2 * CHUNK_BYTES.small);
 
 /// By how much a fetch over several shards may exceed its limit with records in memory, before it drops the surplus. Bytes.
 pub const FETCH_SURPLUS_BYTES: usize = 1024 * 1024;
@@ -125,10 +123,6 @@ pub const BROKER_DESCRIPTORS_DIVISOR: u32 = 8;
 
 /// The most descriptors that this part has. Each shard of another broker needs at least one.
 pub const BROKER_DESCRIPTORS_MAX: u32 = 16_384;
-
-/// Maximum number of connections that wait to be accepted, unless `socket.listen.backlog.size` is set. The kernel may lower it
-/// (`net.core.somaxconn`).
-pub const LISTEN_BACKLOG: u32 = 4096;
 
 /// How often the watchdog checks the shards. Milliseconds.
 pub const WATCHDOG_INTERVAL_MS: u64 = 1_000;
@@ -190,14 +184,6 @@ pub const NODE_RESPONSE_BYTES_MAX: usize = 512 * 1024 * 1024;
 
 /// Memory for a response from another node is allocated in steps of at least this size, as the response arrives. Bytes.
 pub const NODE_RESPONSE_STEP_BYTES: usize = 512 * 1024;
-
-/// How long to wait for a connection to a controller before trying another one, unless `socket.connection.setup.timeout.ms` is set.
-/// Milliseconds.
-pub const CONTROLLER_CONNECT_TIMEOUT_MS: u64 = 2_000;
-
-/// How long to wait for a response of a controller before looking for a new active controller and sending the request again, unless
-/// `controller.socket.timeout.ms` is set. Milliseconds.
-pub const CONTROLLER_RESPONSE_TIMEOUT_MS: u64 = 5_000;
 
 /// How long a host name may take to resolve. The C library waits 5 s for each name server that is down. Milliseconds.
 pub const RESOLVE_TIMEOUT_MS: u64 = 12_000;

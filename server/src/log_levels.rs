@@ -17,15 +17,30 @@ pub(crate) const REQUESTS: &str = "kafka.request.logger";
 const LOGGERS: [(&str, &[&str]); 11] = [
     ("kafka.authorizer.logger", &["kafka.authorizer.logger"]),
     ("kafka.cluster", &["millrace::cluster"]),
-    ("kafka.coordinator.transaction", &["millrace_engine::transaction"]),
+    ("kafka.coordinator.transaction", &["millrace_coordinators::transaction"]),
     ("kafka.log", &["millrace_engine::storage", "millrace_engine::boot", "millrace_engine::shard"]),
     ("kafka.network", &["millrace::net", "millrace::tls_stream"]),
     (REQUESTS, &[REQUESTS]),
-    ("kafka.server", &["millrace::api", "millrace::admin"]),
-    ("org.apache.kafka.controller", &["millrace_engine::metadata", "millrace::controller"]),
-    ("org.apache.kafka.coordinator.group", &["millrace_engine::group"]),
+    ("kafka.server", &["millrace::api", "millrace::http"]),
+    ("org.apache.kafka.controller", &["millrace_metadata", "millrace::controller"]),
+    ("org.apache.kafka.coordinator.group", &["millrace_coordinators::group"]),
     ("org.apache.kafka.raft", &["millrace_controller"]),
     (ROOT, &["millrace", "kafka"]),
+];
+
+/// Modules that releases had under another path, and their targets. `RUST_LOG` may use either.
+const MOVED: [(&str, &str); 11] = [
+    ("millrace::admin", "millrace::http"),
+    ("millrace::admin::http", "millrace::http::routes"),
+    ("millrace::config", "millrace_config"),
+    ("millrace_engine::coordinator", "millrace_coordinators::coordinator"),
+    ("millrace_engine::group", "millrace_coordinators::group"),
+    ("millrace_engine::io", "millrace_io"),
+    ("millrace_engine::memory", "millrace_io::memory"),
+    ("millrace_engine::metadata", "millrace_metadata"),
+    ("millrace_engine::share", "millrace_coordinators::share"),
+    ("millrace_engine::topic_config", "millrace_metadata::topic_config"),
+    ("millrace_engine::transaction", "millrace_coordinators::transaction"),
 ];
 
 /// The errors with which the process ends are never hidden, so `FATAL` acts like `ERROR`.
@@ -60,10 +75,26 @@ fn state() -> MutexGuard<'static, LogLevels> {
     STATE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Adds directives for the modules that have moved out of a directive's target. More specific ones come later, so that they count.
+fn with_moved_modules(directives: &str) -> String {
+    let split = |it| str::split_at(it, str::find(it, ['=', '[']).unwrap_or(str::len(it)));
+    let mut given: Vec<_> = directives.split(',').map(split).collect();
+    given.sort_by_key(|(target, _)| target.len());
+    let mut text = String::new();
+    for (target, level) in given {
+        for (old, new) in MOVED.iter().filter(|(_, new)| !new.starts_with(target)) {
+            let inner = target.strip_prefix(old).or_else(|| old.starts_with(target).then_some(""));
+            text.extend(inner.map(|inner| format!("{new}{inner}{level},")));
+        }
+    }
+    text + directives
+}
+
 impl LogLevels {
     /// Of two directives for the same target, the later one counts.
     fn directives(&self) -> String {
-        let mut text = format!("{REQUESTS}=warn,object_store=warn,{}", self.initial);
+        let mut text =
+            format!("{REQUESTS}=warn,object_store=warn,{}", with_moved_modules(&self.initial));
         for (name, targets) in LOGGERS {
             if let Some((_, level)) = self.changed.get(name) {
                 text.extend(targets.iter().map(|target| format!(",{target}={level}")));
@@ -121,6 +152,21 @@ pub(crate) fn change(changes: &[(&'static str, Option<NamedLevel>)]) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn released_module_paths_keep_their_effect() {
+        let given = "warn,millrace_engine::group=error,millrace_engine=debug,millrace_engine::io::ring=trace";
+        let targets: Targets = with_moved_modules(given).parse().unwrap();
+        for (target, expected) in [
+            ("millrace_coordinators::group::classic", "ERROR"),
+            ("millrace_metadata::controller", "DEBUG"),
+            ("millrace_io::ring::core", "TRACE"),
+            ("millrace::http", "WARN"),
+        ] {
+            let lowest = LEVELS.iter().find(|(_, it)| targets.would_enable(target, it));
+            assert_eq!(lowest.unwrap().0, expected, "{target}");
+        }
+    }
 
     #[test]
     fn a_level_for_a_part_takes_precedence() {

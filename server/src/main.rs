@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use millrace::cli::Cli;
 use millrace::config::resource_limits::ResourceLimits;
 use millrace::launch;
-use millrace_engine::memory;
+use millrace_io::memory;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -16,9 +16,9 @@ use std::task::{Context, Poll};
 
 use account::Account;
 use ledger::{Claim, Ledger, Ticket};
+use millrace_io::event::race;
 pub use sharing::SharedBudgets;
 
-use crate::event::race;
 use crate::limits::{
     FOLLOWER_MEMORY_DIVISOR, FRAME_MEMORY_DIVISOR, STALLED_MEMORY_DIVISOR,
     UNPROVEN_READER_MEMORY_DIVISOR,

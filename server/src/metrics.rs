@@ -8,10 +8,10 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use millrace_engine::io::notify::Notify;
-use millrace_engine::metadata::quota_kind::QuotaKind;
 use millrace_engine::rpc::ClientStats;
-use millrace_engine::types::{ShardId, TopicId};
+use millrace_formats::types::{ShardId, TopicId};
+use millrace_io::event::Event;
+use millrace_metadata::quota_kind::QuotaKind;
 
 use crate::protocol::ApiKey;
 
@@ -312,7 +312,7 @@ pub struct Metrics {
     counters: Arc<Counters>,
     keyed: RefCell<KeyedCounters>,
     /// Notified by the first request since the counters were logged.
-    traffic: Notify,
+    traffic: Event,
     has_traffic: Cell<bool>,
 }
 
@@ -323,7 +323,7 @@ impl Metrics {
         Self {
             counters,
             keyed: RefCell::default(),
-            traffic: Notify::new(),
+            traffic: Event::default(),
             has_traffic: Cell::new(false),
         }
     }
@@ -331,7 +331,7 @@ impl Metrics {
     /// Counts a request, and updates the counters of calls from `stats`.
     pub fn count_request(&self, api: ApiKey, stats: ClientStats) {
         if !self.has_traffic.replace(true) {
-            self.traffic.notify();
+            self.traffic.raise();
         }
         let counters = &self.counters;
         let at = ApiKey::ALL.binary_search(&api).ok();
@@ -430,7 +430,7 @@ impl Metrics {
     /// Waits until there has been a request since the last [`Metrics::log`].
     pub async fn wait_for_traffic(&self) {
         while !self.has_traffic.get() {
-            self.traffic.notified().await;
+            self.traffic.wait().await;
         }
     }
 
@@ -443,7 +443,7 @@ impl Metrics {
 
 #[cfg(test)]
 mod tests {
-    use millrace_engine::types::Uuid;
+    use millrace_formats::types::Uuid;
 
     use super::*;
 

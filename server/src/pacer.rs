@@ -4,8 +4,8 @@
 //! connection and a fetch for each consumer. A short pause lets more requests share that. It would slow down clients that wait for each
 //! response, so it is used only for clients that send ahead, and only while they are measured to keep their throughput.
 
-use millrace_engine::io::Pause;
-use millrace_engine::types::Nanos;
+use millrace_formats::types::Nanos;
+use millrace_io::Pause;
 
 /// The load is judged at this interval. Milliseconds.
 const WINDOW_MS: u64 = 50;
@@ -128,8 +128,9 @@ impl Pacer {
 
 #[cfg(test)]
 mod tests {
+    use millrace_config::{HostEnvironment, load};
+
     use super::*;
-    use crate::config::{HostEnvironment, load};
 
     const PAUSE_US: u64 = 1_000;
 

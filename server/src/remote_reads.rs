@@ -1,14 +1,13 @@
 //! Continues reads and offset lookups in remote storage, after the shards have done the local part.
 
-use millrace_engine::io::Env;
-use millrace_engine::io::join_all::join_all;
-use millrace_engine::metadata::support;
 use millrace_engine::rpc::ShardClient;
 use millrace_engine::shard::call::{
     Isolation, ListOffsets, OffsetAndTimestamp, OffsetQuery, OffsetSpec, Read, ReadError, ReadItem,
     ReadPart, Reader,
 };
-use millrace_engine::types::TopicPartition;
+use millrace_formats::types::TopicPartition;
+use millrace_io::join_all::join_all;
+use millrace_metadata::support;
 use millrace_tiering::read::{FetchLimits, RemoteFetch};
 
 use crate::fanout::Scatter;
@@ -16,7 +15,7 @@ use crate::limits::DELAYED_FETCH_MS_MAX;
 use crate::tiering_calls::with_tiering;
 
 /// Whether the topic of a partition has `remote.storage.enable`.
-pub(crate) fn is_tiered<E: Env>(client: &ShardClient<E>, id: TopicPartition) -> bool {
+pub(crate) fn is_tiered(client: &ShardClient, id: TopicPartition) -> bool {
     client.with_image(|image| {
         image
             .topics
@@ -26,8 +25,8 @@ pub(crate) fn is_tiered<E: Env>(client: &ShardClient<E>, id: TopicPartition) -> 
 }
 
 /// Returns the records that have been downloaded, and `remote.fetch.max.wait.ms`. The other results still refer to remote storage.
-pub(crate) async fn fetch<E: Env>(
-    client: &ShardClient<E>,
+pub(crate) async fn fetch(
+    client: &ShardClient,
     fetches: Vec<RemoteFetch>,
     limits: FetchLimits,
 ) -> (Vec<Result<ReadPart, ReadError>>, u64) {
@@ -39,7 +38,7 @@ pub(crate) async fn fetch<E: Env>(
 }
 
 /// Waits for a short time, or until [`fetch`] has a result for one of the reads.
-pub(crate) async fn wait<E: Env>(client: &ShardClient<E>, fetches: Vec<RemoteFetch>) {
+pub(crate) async fn wait(client: &ShardClient, fetches: Vec<RemoteFetch>) {
     with_tiering(client, move |tiering| async move {
         tiering.wait_for_records(fetches, DELAYED_FETCH_MS_MAX).await;
     })
@@ -47,8 +46,8 @@ pub(crate) async fn wait<E: Env>(client: &ShardClient<E>, fetches: Vec<RemoteFet
 }
 
 /// Reads one partition from either tier, without waiting for the store. For `takes_turns`, see [`RemoteFetch::taking_turns`].
-pub(crate) async fn read<E: Env>(
-    client: &ShardClient<E>,
+pub(crate) async fn read(
+    client: &ShardClient,
     item: &ReadItem,
     isolation: Isolation,
     takes_turns: bool,
@@ -72,8 +71,8 @@ pub(crate) async fn read<E: Env>(
 }
 
 /// Looks up offsets in both tiers. `timeout_ms` replaces `remote.list.offsets.request.timeout.ms`.
-pub(crate) async fn list_offsets<E: Env>(
-    client: &ShardClient<E>,
+pub(crate) async fn list_offsets(
+    client: &ShardClient,
     queries: &[OffsetQuery],
     timeout_ms: Option<u64>,
 ) -> Vec<Result<OffsetAndTimestamp, ReadError>> {

@@ -10,12 +10,11 @@ pub mod slowest;
 
 use std::cell::Cell;
 
-use millrace_engine::codec::Str;
-use millrace_engine::shard::stages::AppendTimes;
-use millrace_engine::types::{Nanos, TopicId};
-
 pub use fetch::{FETCH_STAGES, FetchHistograms, FetchTimes, FetchTrace};
 pub use histogram::Histogram;
+use millrace_engine::shard::stages::AppendTimes;
+use millrace_formats::codec::Str;
+use millrace_formats::types::{Nanos, TopicId};
 pub use slowest::{SlowProduce, SlowestRequests};
 
 /// The stages of a Produce request in order. Each is named after the event that ends it.

@@ -1,9 +1,9 @@
 //! Integration with process supervisors such as systemd: readiness and watchdog notifications, and the detection of stuck shards.
 
-use millrace_engine::types::ShardId;
+use millrace_config::broker_config::WatchdogAction;
+use millrace_formats::types::ShardId;
 use sd_notify::NotifyState;
 
-use crate::config::broker_config::WatchdogAction;
 use crate::limits::WATCHDOG_INTERVAL_MS;
 
 /// Notifies the supervisor, if it has set `NOTIFY_SOCKET`.

@@ -4,10 +4,9 @@ use std::any::Any;
 use std::cell::RefCell;
 use std::rc::{Rc, Weak};
 
-use millrace_engine::io::Env;
 use millrace_engine::rpc::ShardClient;
 use millrace_engine::shard::call::CallServer;
-use millrace_engine::types::ShardId;
+use millrace_formats::types::ShardId;
 use millrace_tiering::Tiering;
 use millrace_tiering::host::Local;
 
@@ -39,13 +38,13 @@ impl HostedTiering {
 }
 
 /// The last shard, because the first one also processes the metadata.
-pub fn hosting_shard<E: Env>(client: &ShardClient<E>) -> ShardId {
+pub fn hosting_shard(client: &ShardClient) -> ShardId {
     client.shards().saturating_sub(1)
 }
 
 /// Runs `work` on the hosting shard, to its end even if the result is dropped. `None` without tiered storage.
-pub fn with_tiering<E: Env, T: Send + 'static, F: Future<Output = T> + 'static>(
-    client: &ShardClient<E>,
+pub fn with_tiering<T: Send + 'static, F: Future<Output = T> + 'static>(
+    client: &ShardClient,
     work: impl FnOnce(Rc<Tiering>) -> F + Send + 'static,
 ) -> Local<'static, Option<T>> {
     let work: TieringWork = Box::new(|tiering| {

@@ -11,9 +11,9 @@ from provision import HERE, ROOT
 
 TARGET = ROOT / "target"
 PROGRAMS = TARGET / "checked"
-# Its programs have the names of those that are released, so they get a folder of their own.
-SIMULATOR_TARGET = TARGET / "simulator"
-SIMULATOR = SIMULATOR_TARGET / "checked" / "millrace-tools"
+SIMULATOR = PROGRAMS / "millrace-simulator"
+# Simulations reach the limits of the engine with little data (engine/base/src/limit.rs).
+WITH_SMALL_LIMITS = ["env", "SIMULATE_SMALL_LIMITS=1"]
 LIBRDKAFKA = "millrace-bench/librdkafka"
 SIMULATE = "millrace-tools/simulate"
 SMALL_WITH_FAULTS = "millrace-tools/small,millrace-tools/injected_faults"
@@ -54,14 +54,6 @@ def programs(*names: str) -> list[str]:
     return cargo("build", *selected("millrace", "millrace-tools"), *(f"--bin={name}" for name in names), "--examples")
 
 
-def simulator_tests(features: str, *arguments: str) -> list[str]:
-    """Tests the simulator, and builds its program."""
-    # Most code of a simulated broker is generic, and is compiled as a part of the tools.
-    optimized = [f"--config=profile.checked.package.millrace-tools.{setting}" for setting in ("opt-level=1", "codegen-units=16")]
-    return cargo("test", *optimized, "--target-dir", str(SIMULATOR_TARGET), *selected("millrace-tools"), "--lib", "--test=simulator",
-                 *arguments, features=features)
-
-
 def clippy(*targets: str, features: str) -> list[str]:
     return cargo("clippy", "--workspace", "--keep-going", *targets, "--", "-D", "warnings", features=features)
 
@@ -74,8 +66,6 @@ def crates() -> dict[str, dict[str, Any]]:
 
 def tests_of(crate: str, arguments: list[str]) -> list[list[str]]:
     """Tests one crate. `arguments` are filters and flags of `cargo test`."""
-    if crate == "simulator":
-        return [simulator_tests(SMALL_WITH_FAULTS, *arguments)]
     package = crates()[crate]
     tested = [target for target in package["targets"] if target["test"] and not target.get("required-features")]
     targets = ["--lib" if target["kind"] == ["lib"] else f"--{target['kind'][0]}={target['name']}" for target in tested]
@@ -84,4 +74,6 @@ def tests_of(crate: str, arguments: list[str]) -> list[list[str]]:
     elif not targets:
         sys.exit(f"tools/test: the crate {crate} has no tests")
     tests = cargo("test", *selected(package["name"]), *targets, "--no-fail-fast", *arguments)
+    if crate == "simulator":
+        return [[*WITH_SMALL_LIMITS, *tests]]
     return [programs("millrace"), tests] if crate == "bench" else [tests]

@@ -34,7 +34,8 @@ from provision import HERE, ROOT
 from step import Step, say
 
 TESTS = cargo("test", "--workspace", "--exclude", "millrace-tidy", "--tests")
-SIMULATE = [str(builds.SIMULATOR), "simulate"]
+SIMULATOR_TESTS = cargo("test", *builds.selected("millrace-simulator"), "--lib", "--test=simulator", "--no-fail-fast")
+SIMULATE = [*builds.WITH_SMALL_LIMITS, str(builds.SIMULATOR)]
 # The seed of the client checks and of property tests, unless the variable MILLRACE_SEED or `--long` chooses another.
 SEED = 1
 
@@ -55,9 +56,9 @@ STEPS = {
     "clippy": [builds.clippy("--all-targets", features=builds.SIMULATE)],
     "build": [[*TESTS, "--no-run"]],
     "programs": [builds.programs("millrace", "millrace-tools", "millrace-bench", "rdkafka_application")],
-    "unit": [[*TESTS, "--no-fail-fast"]],
+    "unit": [[*TESTS, "--exclude", "millrace-simulator", "--no-fail-fast"]],
     "clients": [[sys.executable, str(HERE / "run.py"), "--binary", str(builds.PROGRAMS / "millrace")]],
-    "simulator": [builds.simulator_tests(SMALL_WITH_FAULTS, "--no-fail-fast")],
+    "simulator": [[*builds.WITH_SMALL_LIMITS, *SIMULATOR_TESTS]],
     # Each scenario of a cluster runs once.
     "simulate": simulations(power_cuts=1000, io_faults=60, clusters=7),
 }
@@ -82,10 +83,10 @@ def options():
     parser.add_argument("--list", action="store_true")
     parser.add_argument("--target", choices=["millrace", "kafka"], default="millrace")
     unit = parser.add_subparsers(dest="command").add_parser("unit", help="run tests of one crate")
-    unit.add_argument("crate", help="the name of its folder, or `simulator`")
+    unit.add_argument("crate", help="the name of its folder")
     unit.add_argument("filters", nargs=argparse.REMAINDER, help="a part of the names of tests, and flags of `cargo test`")
     arguments = parser.parse_args()
-    if arguments.command and arguments.crate not in (known := [*builds.crates(), "simulator"]):
+    if arguments.command and arguments.crate not in (known := builds.crates()):
         parser.error(f"there is no crate {arguments.crate} (choose from {', '.join(sorted(known))})")
     if arguments.part and (arguments.only or arguments.command or arguments.target == "kafka"):
         parser.error("--part cannot be combined with --only, --target kafka or unit")
@@ -110,8 +111,8 @@ def long_parts() -> dict[str, dict[str, list[list[str]]]]:
         "lints": {name: STEPS[name] for name in LINTS} | {
             "clippy": [*STEPS["clippy"], builds.clippy("--lib", "--bins", features=SMALL_WITH_FAULTS)]},
         "unit": {"unit": STEPS["unit"]},
-        # First with the limits of a release. The second build replaces the program.
-        "simulator": {"simulator": [builds.simulator_tests(builds.SIMULATE, "--no-fail-fast"), *STEPS["simulator"]]},
+        # First with the limits of a release.
+        "simulator": {"simulator": [SIMULATOR_TESTS, *STEPS["simulator"]]},
         "simulated-disks": {"simulate": [power_cuts, io_faults, [*SIMULATE, "--runs", "12", *seeds]]},
         "simulated-clusters": {"simulate": [
             clusters, [*SIMULATE, "--clusters", "8", "--share-groups"], [*SIMULATE, "--clusters", "8", "--tiered"],
@@ -140,7 +141,7 @@ def plan(arguments):
     table = STEPS | (long_steps() if arguments.long else {})
     if arguments.part:
         part = long_parts()[arguments.part]
-        chosen, table = set(part), STEPS | {"simulator": [builds.simulator_tests(SMALL_WITH_FAULTS, "--no-run")]} | part
+        chosen, table = set(part), STEPS | {"simulator": [[*SIMULATOR_TESTS, "--no-run"]]} | part
     elif arguments.basic:
         chosen -= set(LINTS)
         table["provision"] = [[*STEPS["provision"][0], *sorted(suites.BASIC_NEEDS)]]
@@ -203,7 +204,7 @@ def run(steps):
     named = {step.name: step for step in steps}
     threads = []
     if any(step.is_beside for step in steps):
-        # The simulator is built once the tests run, because Cargo builds one thing at a time.
+        # The simulations begin once the tests run, and no longer hold Cargo's lock.
         for names, after in ((DOWNLOADS, None), (SIMULATIONS, named["unit"].compiled)):
             beside = [step for step in steps if step.name in names]
             threads.append(threading.Thread(target=run_in_order, args=(beside, after), daemon=True))

@@ -10,13 +10,11 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
-use millrace::deprecated::command_line;
-use millrace::deprecated::table::TOOLS;
-use millrace_tools::backup::command::{BackupArgs, RestoreArgs};
-use millrace_tools::inspect::{self, Detail};
-#[cfg(feature = "simulate")]
-use millrace_tools::simulate;
-use millrace_tools::{compare, repair, verify};
+use millrace_formats::deprecated::command_line;
+use millrace_formats::deprecated::table::TOOLS;
+use millrace_offline::backup::command::{BackupArgs, RestoreArgs};
+use millrace_offline::inspect::{self, Detail};
+use millrace_offline::{compare, repair, verify};
 use serde_json::{Value, json};
 
 use crate::output::{Messages, Output};
@@ -125,7 +123,7 @@ enum Command {
     /// Runs a whole broker in a deterministic simulation, crashes it repeatedly, and checks that it
     /// keeps every promise to its clients. Exits with 1 if a check fails.
     #[cfg(feature = "simulate")]
-    Simulate(simulate::Args),
+    Simulate(millrace_simulator::Args),
     #[cfg(not(feature = "simulate"))]
     #[command(about = NO_SIMULATOR)]
     Simulate {
@@ -180,7 +178,7 @@ fn run(command: &Command, output: &mut Output<'_>) -> io::Result<ExitCode> {
             (summary.differences == 0, json!(summary))
         }
         Command::DetachWal { dir, accept_loss } => {
-            (millrace_tools::wal_dir::detach(dir, *accept_loss, out)?, Value::Null)
+            (millrace_offline::wal_dir::detach(dir, *accept_loss, out)?, Value::Null)
         }
         Command::Backup(args) => args.run(out).map(|it| (it.problems.is_empty(), json!(it)))?,
         Command::Restore(args) => args.run(out).map(|it| (it.problems.is_empty(), json!(it)))?,
@@ -192,7 +190,7 @@ fn run(command: &Command, output: &mut Output<'_>) -> io::Result<ExitCode> {
         Command::ManualPages { dir } => return help::manual_pages(program(), dir),
         #[cfg(feature = "simulate")]
         // Its reports have several lines, and contain only its own text.
-        Command::Simulate(args) => return simulate::run_command(args, &mut out.0),
+        Command::Simulate(args) => return millrace_simulator::run_command(args, &mut out.0),
         #[cfg(not(feature = "simulate"))]
         Command::Simulate { .. } => return Err(io::Error::other(NO_SIMULATOR)),
     };

@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use clap::{Arg, ArgMatches};
-use millrace_engine::text::escape::{escape, escape_utf16};
+use millrace_formats::text::escape::{escape, escape_utf16};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::io::{self, Write};
 
-use millrace_engine::text::escape::escape;
+use millrace_formats::text::escape::escape;
 
 /// Escapes unprintable characters. Each `writeln!` produces exactly one line.
 pub struct EscapedLines<W>(pub W);

@@ -8,7 +8,11 @@ pub mod codec;
 #[cfg_attr(doc, doc(hidden))]
 pub mod config_providers;
 #[cfg_attr(doc, doc(hidden))]
+pub mod coordinator_record;
+#[cfg_attr(doc, doc(hidden))]
 pub mod deprecated;
+#[cfg_attr(doc, doc(hidden))]
+pub mod partitioner;
 pub mod proc_file;
 pub mod record;
 #[cfg_attr(doc, doc(hidden))]

@@ -4,10 +4,11 @@
 
 use std::path::PathBuf;
 
+use millrace_io::{DirEntry, Env};
+
 use super::directory_format::read_text;
 use super::recovery::RecoveredBrokerState;
 use super::{BootError, EngineSettings};
-use crate::io::{DirEntry, Env};
 use crate::log::text_file::{verify_checksum, with_checksum};
 use crate::rpc::ShardClient;
 
@@ -17,10 +18,7 @@ pub const BROKER_EPOCH: &str = "millrace-broker-epoch";
 const REGISTRATION_CHECK_MS: u64 = 50;
 
 /// The epoch in the log directory with these entries; -1 if its file is missing or corrupt.
-pub(super) async fn read_broker_epoch<E: Env>(
-    env: &E,
-    entries: &[DirEntry],
-) -> Result<i64, BootError> {
+pub(super) async fn read_broker_epoch(env: &Env, entries: &[DirEntry]) -> Result<i64, BootError> {
     let Some(entry) = entries.iter().find(|entry| entry.name == BROKER_EPOCH) else {
         return Ok(-1);
     };
@@ -30,8 +28,8 @@ pub(super) async fn read_broker_epoch<E: Env>(
 }
 
 /// Records the epoch in the usable log directories as soon as the broker is registered, if it flushes.
-pub(super) fn record_broker_epoch<E: Env>(
-    client: &ShardClient<E>,
+pub(super) fn record_broker_epoch(
+    client: &ShardClient,
     settings: &EngineSettings,
     broker: &RecoveredBrokerState,
 ) {
@@ -41,7 +39,7 @@ pub(super) fn record_broker_epoch<E: Env>(
     }
 }
 
-async fn write_when_registered<E: Env>(client: ShardClient<E>, log_dirs: Vec<PathBuf>) {
+async fn write_when_registered(client: ShardClient, log_dirs: Vec<PathBuf>) {
     let env = client.env();
     while client.broker_epoch() < 0 && !client.is_stopping() {
         env.sleep_until(env.now().plus_ms(REGISTRATION_CHECK_MS)).await;

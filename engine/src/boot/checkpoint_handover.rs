@@ -5,23 +5,24 @@
 
 use std::path::{Path, PathBuf};
 
+use millrace_formats::types::TopicPartition;
+use millrace_io::Env;
+use millrace_metadata::MetadataImage;
+use millrace_metadata::owners::Owners;
+
 use super::shard_tasks::run_on_shards;
 use super::start::write_file;
 use super::{BootError, EngineSettings};
-use crate::io::Env;
 use crate::log::offset_checkpoint::LogOffsets;
-use crate::metadata::MetadataImage;
-use crate::metadata::owners::Owners;
 use crate::rpc::ShardClient;
 use crate::shard::event::CheckpointFile;
 use crate::storage::write::checkpoint_files::{
     format_checkpoint, offsets_file_name, parse_checkpoint, read_text_file,
 };
-use crate::types::TopicPartition;
 
 /// Returns whether all offsets are in the files of their owners. A full or failing disk prevents that, but not the start.
-pub(super) async fn hand_over_checkpoints<E: Env>(
-    client: &ShardClient<E>,
+pub(super) async fn hand_over_checkpoints(
+    client: &ShardClient,
     settings: &EngineSettings,
     image: &MetadataImage,
     owners: &Owners,
@@ -47,13 +48,13 @@ pub(super) async fn hand_over_checkpoints<E: Env>(
 }
 
 /// `paths` has one kind of file for each shard whose directory is available. Returns the errors of the files that were skipped.
-async fn hand_over<E: Env>(
-    client: &ShardClient<E>,
+async fn hand_over(
+    client: &ShardClient,
     paths: Vec<Option<PathBuf>>,
     owner: impl Fn(TopicPartition) -> Option<usize>,
 ) -> Result<Vec<BootError>, BootError> {
     let reads = paths.iter().cloned();
-    let reads = reads.map(|path| async move |env: E| read(&env, path.as_deref()).await);
+    let reads = reads.map(|path| async move |env: Env| read(&env, path.as_deref()).await);
     let stored = run_on_shards(client, reads.collect()).await?;
     let mut extended: Vec<Option<LogOffsets>> = vec![None; stored.len()];
     for (log, offset) in stored.iter().flatten().flatten() {
@@ -65,7 +66,7 @@ async fn hand_over<E: Env>(
         }
     }
     let writes = paths.into_iter().zip(extended).map(|(path, offsets)| {
-        async move |env: E| {
+        async move |env: Env| {
             write_file(&env, &path?, format_checkpoint(&offsets?).into()).await.err()
         }
     });
@@ -73,7 +74,7 @@ async fn hand_over<E: Env>(
     Ok(stored.into_iter().filter_map(Result::err).chain(failed_writes).collect())
 }
 
-async fn read<E: Env>(env: &E, path: Option<&Path>) -> Result<LogOffsets, BootError> {
+async fn read(env: &Env, path: Option<&Path>) -> Result<LogOffsets, BootError> {
     let Some(path) = path else { return Ok(LogOffsets::new()) };
     match read_text_file(env, path, parse_checkpoint).await {
         // Recovery has reported it.

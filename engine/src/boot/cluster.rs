@@ -6,6 +6,18 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use futures_lite::future::{BoxedLocal, or};
+use millrace_formats::types::{Nanos, Offset, TopicPartition, Uuid};
+use millrace_io::Env;
+use millrace_metadata::broker_config::BrokerOverrides;
+use millrace_metadata::dir_assignments::DirAssignments;
+use millrace_metadata::loader::MetadataLoader;
+use millrace_metadata::observer::{
+    CommittedMetadata, FetchedMetadata, Observer, ObserverFetch, ObserverReply,
+};
+use millrace_metadata::placement::LogDirs;
+use millrace_metadata::snapshot_schedule::SnapshotSchedule;
+use millrace_metadata::topics::DIRECTORY_LOST;
+use millrace_metadata::{MetadataImage, bootstrap};
 
 use super::identity::check_history;
 use super::load_metadata::load_snapshot;
@@ -13,22 +25,10 @@ use super::lost_replicas::{mark_lost_replicas, record_unplaced_replicas};
 use super::recovery::LogDirContents;
 use super::refusals::{check_first_metadata, check_update};
 use super::{BootError, EngineSettings, refused_node};
-use crate::io::Env;
-use crate::metadata::broker_config::BrokerOverrides;
-use crate::metadata::dir_assignments::DirAssignments;
-use crate::metadata::loader::MetadataLoader;
-use crate::metadata::observer::{
-    CommittedMetadata, FetchedMetadata, Observer, ObserverFetch, ObserverReply,
-};
-use crate::metadata::placement::LogDirs;
-use crate::metadata::snapshot_schedule::SnapshotSchedule;
-use crate::metadata::topics::DIRECTORY_LOST;
-use crate::metadata::{MetadataImage, bootstrap};
 use crate::rpc::{BrokerIdentity, CONTROLLER_SHARD, ShardClient};
 use crate::shard::call::CommitMetadata;
 use crate::shard::metadata_follower::MetadataFollower;
 use crate::signals::BrokerSignals;
-use crate::types::{Nanos, Offset, TopicPartition, Uuid};
 
 /// How long the quorum may be unavailable before the broker logs that. An election takes less time.
 const WAITING_LOG_DELAY_MS: u64 = 3_000;
@@ -39,8 +39,8 @@ const STOP_CHECK_INTERVAL_MS: u64 = 100;
 
 /// Registers the broker with the active controller. Runs on shard 0 once all shards have the metadata, and completes when the controller
 /// has unfenced the broker.
-pub type JoinCluster<E> =
-    Box<dyn FnOnce(ShardClient<E>, JoinContext) -> BoxedLocal<Result<(), JoinError>>>;
+pub type JoinCluster =
+    Box<dyn FnOnce(ShardClient, JoinContext) -> BoxedLocal<Result<(), JoinError>>>;
 
 /// Why a broker could not join its cluster, with what to do about it.
 pub type JoinError = Box<dyn Error + Send + Sync>;
@@ -92,12 +92,15 @@ pub enum QuorumError {
 }
 
 /// What a broker of a cluster needs from the server.
-pub struct ClusterMember<E: Env> {
+pub struct ClusterHooks {
     /// Speaks to the quorum.
     pub quorum: Rc<dyn Quorum>,
     /// Registers the broker.
-    pub join: JoinCluster<E>,
+    pub join: JoinCluster,
 }
+
+/// The name of [`ClusterHooks`] in a released signature.
+pub type ClusterMember<E> = <E as crate::released::Ignored<ClusterHooks>>::Type;
 
 /// The metadata of the cluster when the broker starts.
 pub(super) struct ClusterMetadata {
@@ -113,15 +116,15 @@ pub(super) struct ClusterMetadata {
 }
 
 /// Repeats requests until the quorum replies, and logs that the broker waits.
-struct Attempts<'a, E: Env> {
-    env: &'a E,
+struct Attempts<'a> {
+    env: &'a Env,
     signals: &'a BrokerSignals,
     /// When to log that the quorum is not available; `None` if it is.
     next_log: Option<Nanos>,
 }
 
-impl<'a, E: Env> Attempts<'a, E> {
-    const fn new(env: &'a E, signals: &'a BrokerSignals) -> Self {
+impl<'a> Attempts<'a> {
+    const fn new(env: &'a Env, signals: &'a BrokerSignals) -> Self {
         Self { env, signals, next_log: None }
     }
 
@@ -173,8 +176,8 @@ impl<'a, E: Env> Attempts<'a, E> {
 }
 
 /// Asks the quorum for the id of the cluster, until there is a reply.
-async fn fetch_cluster_id<E: Env>(
-    env: &E,
+async fn fetch_cluster_id(
+    env: &Env,
     signals: &BrokerSignals,
     quorum: &dyn Quorum,
 ) -> Result<String, BootError> {
@@ -188,8 +191,8 @@ async fn fetch_cluster_id<E: Env>(
 }
 
 /// Loads the newest snapshot of this broker. It has none if a controller in the same process owns the directory.
-async fn load_own_snapshot<E: Env>(
-    env: &E,
+async fn load_own_snapshot(
+    env: &Env,
     settings: &EngineSettings,
 ) -> Result<MetadataLoader, BootError> {
     if settings.has_controller {
@@ -209,8 +212,8 @@ async fn load_own_snapshot<E: Env>(
 impl ClusterMetadata {
     /// Reads the newest snapshot and everything that the quorum has committed since. `cluster_id` is that of the log directories, if they
     /// have one, and `seen` is what they contain. Returns the id of the cluster too.
-    pub(super) async fn load<E: Env>(
-        env: &E,
+    pub(super) async fn load(
+        env: &Env,
         settings: &EngineSettings,
         signals: &BrokerSignals,
         quorum: &dyn Quorum,
@@ -276,9 +279,9 @@ impl ClusterMetadata {
     }
 
     /// Assigns the replicas to log directories. `moved` are those that are in another directory than recorded. Adds the lost ones.
-    pub(super) async fn assign_log_dirs<E: Env>(
+    pub(super) async fn assign_log_dirs(
         &mut self,
-        env: &E,
+        env: &Env,
         settings: &EngineSettings,
         log_dirs: &LogDirs,
         moved: &mut BTreeMap<TopicPartition, Uuid>,
@@ -311,18 +314,18 @@ impl ClusterMetadata {
     }
 
     /// Gives all shards the metadata, keeps them up to date, and joins the cluster.
-    pub(super) async fn publish_and_join<E: Env>(
+    pub(super) async fn publish_and_join(
         self,
         settings: Arc<EngineSettings>,
-        member: ClusterMember<E>,
-        client: ShardClient<E>,
+        member: ClusterHooks,
+        client: ShardClient,
         mut context: JoinContext,
     ) -> Result<(), BootError> {
         if self.has_lost_replicas {
             // The controllers would keep them as eligible leader replicas.
             (context.previous_broker_epoch, context.flushed_broker_epoch) = (-1, -1);
         }
-        let ClusterMember { quorum, join } = member;
+        let ClusterHooks { quorum, join } = member;
         client.call(CONTROLLER_SHARD, commit_call(&client, self.first)).await;
         let follower = client.clone();
         client.env().spawn(async move {
@@ -332,14 +335,14 @@ impl ClusterMetadata {
     }
 }
 
-fn commit_call<E: Env>(client: &ShardClient<E>, committed: CommittedMetadata) -> CommitMetadata {
+fn commit_call(client: &ShardClient, committed: CommittedMetadata) -> CommitMetadata {
     let (online_log_dirs, broker_epoch) = (client.online_log_dirs(), client.broker_epoch());
     CommitMetadata { committed, online_log_dirs, broker_epoch }
 }
 
 /// Hands new metadata to shard 0 until the broker stops.
-async fn follow<E: Env>(
-    client: &ShardClient<E>,
+async fn follow(
+    client: &ShardClient,
     settings: &EngineSettings,
     quorum: &dyn Quorum,
     identity: &ObserverIdentity,
@@ -379,8 +382,8 @@ async fn follow<E: Env>(
 }
 
 /// Hands the metadata that were committed since the last call to shard 0. The error is the reason why they are refused.
-fn publish<E: Env>(
-    client: &ShardClient<E>,
+fn publish(
+    client: &ShardClient,
     settings: &EngineSettings,
     observer: &mut Observer,
 ) -> Result<(), String> {

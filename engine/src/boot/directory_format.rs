@@ -5,6 +5,7 @@
 use std::path::Path;
 
 use bytes::Bytes;
+use millrace_io::{DirEntry, Env};
 
 use super::BootError;
 use super::broker_epoch::BROKER_EPOCH;
@@ -14,7 +15,6 @@ use super::first_release::{
     parse_first_release_offsets,
 };
 use super::lost_replicas::LOST_REPLICAS;
-use crate::io::{DirEntry, Env};
 use crate::log::missing_partitions::MISSING_PARTITIONS;
 use crate::log::text_file::verify_checksum;
 use crate::shard::event::CheckpointFile;
@@ -78,7 +78,7 @@ pub fn check_text_version(name: &str, text: &str) -> Result<(), UnknownFormat> {
 }
 
 /// Refuses a log directory with a text file of a newer release. Returns whether it has files of the first release.
-pub(super) async fn check_format<E: Env>(env: &E, entries: &[DirEntry]) -> Result<bool, BootError> {
+pub(super) async fn check_format(env: &Env, entries: &[DirEntry]) -> Result<bool, BootError> {
     let files = || entries.iter().filter(|entry| !entry.is_dir);
     let mut is_old = files().any(|entry| is_first_release_file_name(&entry.name));
     for entry in files().filter(|entry| is_versioned_text_file(&entry.name)) {
@@ -90,7 +90,7 @@ pub(super) async fn check_format<E: Env>(env: &E, entries: &[DirEntry]) -> Resul
     Ok(is_old)
 }
 
-pub(super) async fn read_text<E: Env>(env: &E, path: &Path) -> Result<String, BootError> {
+pub(super) async fn read_text(env: &Env, path: &Path) -> Result<String, BootError> {
     let read = env.read_file(path, SMALL_FILE_BYTES_MAX).await;
     let bytes = read.map_err(|source| BootError::Io { path: path.to_owned(), source })?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
@@ -103,8 +103,8 @@ pub(super) fn is_format_marker(name: &str) -> bool {
 }
 
 /// Writes the format version and the downgrade guard into a log directory with these entries, unless it has them.
-pub(super) async fn record_format<E: Env>(
-    env: &E,
+pub(super) async fn record_format(
+    env: &Env,
     log_dir: &Path,
     entries: &[DirEntry],
 ) -> Result<(), BootError> {

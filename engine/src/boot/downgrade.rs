@@ -6,19 +6,19 @@
 use std::path::Path;
 
 use bytes::Bytes;
+use millrace_io::Env;
 
 use super::BootError;
 use super::partition_dirs::read_partition_metadata;
 use super::recovery::LogDirContents;
-use crate::io::Env;
 use crate::log::file_names::{DirectoryKind, PartitionDirectoryName};
 use crate::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
 use crate::storage::is_full;
 use crate::storage::write::wal_file::NO_DOWNGRADE;
 
 /// If the marker is missing, makes every partition rebuild its transaction indexes, and then writes the marker.
-pub(super) async fn distrust_indexes_after_downgrade<E: Env>(
-    env: &E,
+pub(super) async fn distrust_indexes_after_downgrade(
+    env: &Env,
     log_dir: &Path,
     contents: &LogDirContents,
 ) -> Result<(), BootError> {

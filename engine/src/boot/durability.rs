@@ -6,10 +6,11 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
+use millrace_io::{DirEntry, Env};
+
 use super::directory_format::read_text;
 use super::recovery::RecoveredBrokerState;
 use super::{BootError, EngineSettings};
-use crate::io::{DirEntry, Env};
 use crate::log::text_file::with_checksum;
 
 /// Name of the file.
@@ -21,8 +22,8 @@ fn text(is_flushed: bool) -> String {
 
 /// Whether the log directory with these entries says that its records were flushed. None if its file is missing, as before release 0.4,
 /// or corrupt.
-pub(super) async fn read_durability<E: Env>(
-    env: &E,
+pub(super) async fn read_durability(
+    env: &Env,
     entries: &[DirEntry],
 ) -> Result<Option<bool>, BootError> {
     let Some(entry) = entries.iter().find(|entry| entry.name == DURABILITY) else {
@@ -39,8 +40,8 @@ pub(super) fn may_have_holes(recorded: impl Iterator<Item = Option<bool>>, fsync
 }
 
 /// Records in every usable log directory whether all its logs have been flushed and will be.
-pub(super) async fn record_durability<E: Env>(
-    env: &E,
+pub(super) async fn record_durability(
+    env: &Env,
     settings: &EngineSettings,
     broker: &RecoveredBrokerState,
     is_flushed: bool,
@@ -53,7 +54,7 @@ pub(super) async fn record_durability<E: Env>(
     Ok(())
 }
 
-async fn write<E: Env>(env: &E, dir: &Path, is_flushed: bool) -> std::io::Result<()> {
+async fn write(env: &Env, dir: &Path, is_flushed: bool) -> std::io::Result<()> {
     let (path, text) = (dir.join(DURABILITY), text(is_flushed));
     if env.read_file(&path, text.len()).await.is_ok_and(|found| found == text.as_bytes()) {
         return Ok(());

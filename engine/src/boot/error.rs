@@ -3,11 +3,12 @@
 use std::io;
 use std::path::PathBuf;
 
+use millrace_formats::types::NodeId;
+use millrace_metadata::support::Refusal;
+
 use super::directory_format::UnknownFormat;
 use crate::log::wal_identity::WalDirError;
-use crate::metadata::support::Refusal;
 use crate::shard::event::StorageError;
-use crate::types::NodeId;
 use crate::wal::format::FormatError;
 
 /// The broker cannot start from its log directories.

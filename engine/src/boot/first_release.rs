@@ -1,12 +1,13 @@
 //! The files of release 0.1 that later releases name or format differently. The broker migrates them when it starts, and
 //! `millrace-tools` reads them as they are.
 
+use millrace_formats::types::{Generation, LogId, TopicPartition, Uuid};
+
 use crate::log::offset_checkpoint::{LogOffsets, PartitionOffset, parse_offsets};
 use crate::log::text_file::verify_checksum;
 use crate::shard::event::CheckpointFile;
 use crate::storage::write::checkpoint_files::{NO_SHARD, format_checkpoint, offsets_file_name};
 use crate::storage::write::wal_file::{parse_wal_file_name, wal_file_name};
-use crate::types::{Generation, LogId, TopicPartition, Uuid};
 
 const JOURNAL_PREFIX: &str = "millrace-journal-";
 const SEGMENT_CHECKPOINTS_PREFIX: &str = "millrace-waypoints-";

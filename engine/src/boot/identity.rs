@@ -1,16 +1,17 @@
 //! `meta.properties`: the node and cluster that the log directories belong to, and the id of each directory.
 
 use bytes::Bytes;
+use millrace_base::inject_fault;
+use millrace_formats::types::Uuid;
+use millrace_io::Env;
+use millrace_metadata::loader::DeletedTopics;
+use millrace_metadata::{MetadataImage, bootstrap};
 
 use super::partition_dirs::read_topic_id;
 use super::recovery::{LogDirContents, META_PROPERTIES};
 use super::{BootError, EngineSettings, METADATA_DIR};
-use crate::io::Env;
 use crate::log::file_names::{DirectoryKind, PartitionDirectoryName};
 use crate::log::meta_properties::MetaProperties;
-use crate::metadata::loader::DeletedTopics;
-use crate::metadata::{MetadataImage, bootstrap};
-use crate::types::Uuid;
 
 /// The cluster id of the log directories. If all directories are new, it is the configured one, if there is one.
 ///
@@ -74,8 +75,8 @@ pub(super) fn find_cluster_id(
 /// Refuses the metadata of a second cluster with the same id, which controllers found if they start without their disks.
 ///
 /// The cluster of a broker with partitions knows its registration or one of its topics, if only as deleted, unless a recovery of the quorum has lost both.
-pub(super) async fn check_history<E: Env>(
-    env: &E,
+pub(super) async fn check_history(
+    env: &Env,
     settings: &EngineSettings,
     seen: &[LogDirContents],
     (image, deleted): (&MetadataImage, &DeletedTopics),
@@ -102,14 +103,14 @@ pub(super) async fn check_history<E: Env>(
     unknown.map_or(Ok(()), |path| Err(BootError::OtherHistory { path }))
 }
 
-pub(super) fn new_id<E: Env>(env: &E) -> Uuid {
+pub(super) fn new_id(env: &Env) -> Uuid {
     bootstrap::random_uuid(&mut || u128::from(env.random()) << 64 | u128::from(env.random()))
 }
 
 /// Writes `meta.properties` of a log directory unless it is complete, and returns it. This drops the link to a WAL directory that is
 /// no longer configured.
-pub(super) async fn write_meta_properties<E: Env>(
-    env: &E,
+pub(super) async fn write_meta_properties(
+    env: &Env,
     settings: &EngineSettings,
     directory: &LogDirContents,
     cluster_id: &str,

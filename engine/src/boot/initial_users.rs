@@ -2,19 +2,20 @@
 
 use std::io::ErrorKind;
 
+use millrace_io::Env;
+use millrace_metadata::bootstrap::{self, BOOTSTRAP_FILE};
+use millrace_metadata::features::METADATA_VERSION;
+use millrace_metadata::loader::LoadedMetadata;
+use millrace_metadata::record::FeatureLevel;
+use millrace_metadata::snapshot::{self, SnapshotId};
+
 use super::{BootError, EngineSettings};
-use crate::io::Env;
-use crate::metadata::bootstrap::{self, BOOTSTRAP_FILE};
-use crate::metadata::features::METADATA_VERSION;
-use crate::metadata::loader::LoadedMetadata;
-use crate::metadata::record::FeatureLevel;
-use crate::metadata::snapshot::{self, SnapshotId};
 
 const BOOTSTRAP_BYTES_MAX: usize = 16 << 20;
 
 /// Adds the features and users of `kafka-storage format`, and then the users of the settings. A log with records gets none.
-pub(super) async fn add_initial_records<E: Env>(
-    env: &E,
+pub(super) async fn add_initial_records(
+    env: &Env,
     settings: &EngineSettings,
     loaded: &mut LoadedMetadata,
 ) -> Result<(), BootError> {

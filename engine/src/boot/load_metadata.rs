@@ -5,22 +5,23 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
+use millrace_formats::types::Offset;
+use millrace_io::Env;
+use millrace_metadata::loader::{LoadedMetadata, MetadataLoader};
+use millrace_metadata::snapshot::{self, SnapshotId};
+
 use super::BootError;
-use crate::io::Env;
-use crate::metadata::loader::{LoadedMetadata, MetadataLoader};
-use crate::metadata::snapshot::{self, SnapshotId};
 use crate::partition::RecoveredLog;
 use crate::shard::controller_host::METADATA_PARTITION;
 use crate::shard::event::{Event, Job};
 use crate::storage::Storage;
-use crate::types::Offset;
 
 /// Maximum size of a snapshot. Bytes.
 const SNAPSHOT_BYTES_MAX: usize = 1 << 30;
 
-pub(super) async fn load_metadata_log<E: Env>(
-    env: &E,
-    storage: &Storage<E>,
+pub(super) async fn load_metadata_log(
+    env: &Env,
+    storage: &Storage,
     dir: &Arc<Path>,
     recovered: &RecoveredLog,
 ) -> Result<LoadedMetadata, BootError> {
@@ -62,8 +63,8 @@ pub(super) async fn load_metadata_log<E: Env>(
 }
 
 /// Loads the newest snapshot that can be read. Without any, the log must be complete.
-pub(super) async fn load_snapshot<E: Env>(
-    env: &E,
+pub(super) async fn load_snapshot(
+    env: &Env,
     dir: &Path,
     log_start: Offset,
     log_end: Offset,

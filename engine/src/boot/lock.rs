@@ -8,11 +8,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use millrace_io::ring::file_lock::{LockAttempt, try_lock};
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 use rustix::io::Errno;
 
 use super::METADATA_DIR;
-use crate::io::ring::file_lock::{LockAttempt, try_lock};
 
 const LOCK_FILE: &str = ".lock";
 /// This file is in the directories of a backup, and in log directories until their restore is complete.

@@ -9,18 +9,18 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use bytes::Bytes;
+use millrace_formats::types::{LogId, TopicPartition, Uuid};
+use millrace_io::Env;
+use millrace_metadata::MetadataImage;
+use millrace_metadata::placement::LogDirs;
+use millrace_metadata::topics::{DIRECTORY_LOST, DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED};
 
 use super::partition_dirs::read_topic_id;
 use super::recovery::LogDirContents;
 use super::unfinished_moves::find_directories;
 use super::{BootError, EngineSettings};
-use crate::io::Env;
 use crate::log::file_names::{DirectoryKind, PartitionDirectoryName};
-use crate::metadata::MetadataImage;
-use crate::metadata::placement::LogDirs;
-use crate::metadata::topics::{DIRECTORY_LOST, DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED};
 use crate::storage::write::checkpoint_files::{format_checkpoint, parse_checkpoint};
-use crate::types::{LogId, TopicPartition, Uuid};
 
 /// The file in the first log directory. It has the format of the checkpoint files, with 0 as each generation and offset.
 pub(super) const LOST_REPLICAS: &str = "millrace-lost-replicas";
@@ -33,8 +33,8 @@ fn file_path(settings: &EngineSettings) -> PathBuf {
 
 /// If a log directory is new or gone, lists the replicas that it may have had although the metadata do not say so. This has to precede
 /// `meta.properties` and the registration, which both erase the evidence.
-pub(super) async fn record_unplaced_replicas<E: Env>(
-    env: &E,
+pub(super) async fn record_unplaced_replicas(
+    env: &Env,
     settings: &EngineSettings,
     seen: &[LogDirContents],
     image: &MetadataImage,
@@ -61,8 +61,8 @@ pub(super) async fn record_unplaced_replicas<E: Env>(
 
 /// Adds the lost replicas to `moved`, with [`DIRECTORY_LOST`]: those in the list, and those that were quarantined because outdated metadata
 /// did not have them.
-pub(super) async fn mark_lost_replicas<E: Env>(
-    env: &E,
+pub(super) async fn mark_lost_replicas(
+    env: &Env,
     settings: &EngineSettings,
     log_dirs: &LogDirs,
     image: &MetadataImage,
@@ -81,8 +81,8 @@ pub(super) async fn mark_lost_replicas<E: Env>(
     if still_lost == listed { Ok(()) } else { write_list(env, settings, &still_lost).await }
 }
 
-async fn quarantined_replicas<E: Env>(
-    env: &E,
+async fn quarantined_replicas(
+    env: &Env,
     settings: &EngineSettings,
     log_dirs: &LogDirs,
 ) -> Result<BTreeSet<TopicPartition>, BootError> {
@@ -103,8 +103,8 @@ async fn quarantined_replicas<E: Env>(
     Ok(replicas)
 }
 
-async fn read_list<E: Env>(
-    env: &E,
+async fn read_list(
+    env: &Env,
     settings: &EngineSettings,
 ) -> Result<BTreeSet<TopicPartition>, BootError> {
     let path = file_path(settings);
@@ -118,8 +118,8 @@ async fn read_list<E: Env>(
     }
 }
 
-async fn write_list<E: Env>(
-    env: &E,
+async fn write_list(
+    env: &Env,
     settings: &EngineSettings,
     replicas: &BTreeSet<TopicPartition>,
 ) -> Result<(), BootError> {

@@ -11,6 +11,9 @@ use std::io;
 use std::path::Path;
 
 use bytes::Bytes;
+use millrace_base::limits::{BLOCK_BYTES, SEGMENT_WRITE_BYTES};
+use millrace_formats::types::{Generation, TopicPartition};
+use millrace_io::{DirEntry, Env, File, OpenMode};
 
 use super::BootError;
 use super::directory_format::{is_versioned_text_file, read_text};
@@ -20,13 +23,10 @@ use super::first_release::{
 };
 use super::old_wal::read_failure;
 use super::partition_dirs::read_partition_metadata;
-use crate::io::{DirEntry, Env, File, OpenMode};
-use crate::limits::{BLOCK_BYTES, SEGMENT_WRITE_BYTES};
 use crate::log::file_names::{DirectoryKind, PartitionDirectoryName};
 use crate::storage::recovery::segment_checkpoints::remove_segment_checkpoints;
 use crate::storage::write::checkpoint_files::format_checkpoint;
 use crate::storage::write::wal_file::{parse_wal_file_name, read_wal_file};
-use crate::types::{Generation, TopicPartition};
 use crate::wal::format::FormatError;
 use crate::wal::journal::ConvertedJournal;
 
@@ -37,11 +37,7 @@ pub(super) struct Generations(BTreeMap<TopicPartition, Generation>);
 
 impl Generations {
     /// Adds the partitions among the entries of a log directory.
-    pub(super) async fn read<E: Env>(
-        &mut self,
-        env: &E,
-        entries: &[DirEntry],
-    ) -> Result<(), BootError> {
+    pub(super) async fn read(&mut self, env: &Env, entries: &[DirEntry]) -> Result<(), BootError> {
         for entry in entries.iter().filter(|entry| entry.is_dir) {
             if let Some(name) = PartitionDirectoryName::parse(&entry.name)
                 && name.kind == DirectoryKind::Current
@@ -60,8 +56,8 @@ impl Generations {
 }
 
 /// Migrates the log directory that has these entries. After a clean shutdown of all directories, journal files are not needed.
-pub(super) async fn migrate<E: Env>(
-    env: &E,
+pub(super) async fn migrate(
+    env: &Env,
     (log_dir, entries): (&Path, &[DirEntry]),
     generations: &Generations,
     was_clean: bool,
@@ -102,8 +98,8 @@ pub(super) async fn migrate<E: Env>(
 }
 
 /// Renames the WAL files of a later release, which the first release has ignored when it continued their logs.
-async fn quarantine_wal_files<E: Env>(
-    env: &E,
+async fn quarantine_wal_files(
+    env: &Env,
     log_dir: &Path,
     entries: &[DirEntry],
 ) -> Result<(), BootError> {
@@ -120,8 +116,8 @@ async fn quarantine_wal_files<E: Env>(
 /// Writes the WAL file `target` with the entries of a journal file, unless that has never been used. Returns whether it did.
 ///
 /// It takes the space of one more file, which the reserve files have left, and the memory of one.
-async fn convert_journal<E: Env>(
-    env: &E,
+async fn convert_journal(
+    env: &Env,
     path: &Path,
     target: &Path,
     generations: &Generations,
@@ -138,8 +134,8 @@ async fn convert_journal<E: Env>(
     let temporary = target.with_extension("tmp");
     let write = async {
         let file = env.open(&temporary, OpenMode::CreateNew).await?;
-        for position in (0..converted.bytes()).step_by(SEGMENT_WRITE_BYTES) {
-            let len = (converted.bytes() - position).min(SEGMENT_WRITE_BYTES);
+        for position in (0..converted.bytes()).step_by(SEGMENT_WRITE_BYTES.get()) {
+            let len = (converted.bytes() - position).min(SEGMENT_WRITE_BYTES.get());
             let mut buffer = env.pool().buffer(len.next_multiple_of(BLOCK_BYTES));
             converted.read_at(position, buffer.as_mut_slice());
             file.write_at(position as u64, vec![buffer.into_aligned_slice()]).await?;
@@ -151,7 +147,7 @@ async fn convert_journal<E: Env>(
     Ok(true)
 }
 
-async fn write_text<E: Env>(env: &E, path: &Path, text: String) -> Result<(), BootError> {
+async fn write_text(env: &Env, path: &Path, text: String) -> Result<(), BootError> {
     env.write_file_atomically(path, Bytes::from(text)).await.map_err(failed(path))
 }
 

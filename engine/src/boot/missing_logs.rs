@@ -9,12 +9,15 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use millrace_formats::record::batches::whole_batches;
+use millrace_formats::types::{Generation, LogId, Offset, TopicPartition, Uuid};
+use millrace_io::join_all::join_all;
+use millrace_io::{DirEntry, Env};
+use millrace_metadata::MetadataImage;
 
 use super::partition_dirs::read_partition_metadata;
 use super::recovery::{LogDirContents, RecoveredBrokerState};
 use super::{BootError, EngineSettings};
-use crate::io::join_all::join_all;
-use crate::io::{DirEntry, Env};
 use crate::log::file_names::{
     DirectoryKind, FileKind, FileState, LogFileName, PartitionDirectoryName, directory_name,
 };
@@ -23,19 +26,16 @@ use crate::log::missing_partitions::{
 };
 use crate::log::offset_checkpoint::{LogOffsets, RECOVERY_POINTS, merge_offsets};
 use crate::log::partition_metadata::PARTITION_METADATA;
-use crate::metadata::MetadataImage;
-use crate::record::batches::whole_batches;
 use crate::storage::limits::{CONCURRENT_OPENS_MAX, SMALL_FILE_BYTES_MAX};
 use crate::storage::recovery::read_redo::RedoReader;
 use crate::storage::write::checkpoint_files::{
     CLEAN_SHUTDOWN_RECOVERY_POINTS, OffsetsByName, read_offsets_by_name,
 };
-use crate::types::{Generation, LogId, Offset, TopicPartition, Uuid};
 use crate::wal::replay::RedoRecord;
 
 /// Refuses to start a single node whose metadata log is gone. With a new one, it would quarantine all partitions.
-pub(super) async fn check_metadata_log<E: Env>(
-    env: &E,
+pub(super) async fn check_metadata_log(
+    env: &Env,
     settings: &EngineSettings,
     log_dirs: &[LogDirContents],
 ) -> Result<(), BootError> {
@@ -83,8 +83,8 @@ struct Replica<'a> {
 
 /// Returns the partitions whose records are missing, logs them, and records them in their log directories. `moved` are the partitions
 /// that are in another log directory than the metadata say.
-pub(super) async fn find_missing_logs<E: Env>(
-    env: &E,
+pub(super) async fn find_missing_logs(
+    env: &Env,
     settings: &EngineSettings,
     broker: &RecoveredBrokerState,
     (image, moved): (&MetadataImage, &BTreeMap<TopicPartition, Uuid>),
@@ -149,9 +149,9 @@ impl Replica<'_> {
     }
 
     /// Describes the replica's log if it is missing.
-    async fn check<E: Env>(
+    async fn check(
         &self,
-        env: &E,
+        env: &Env,
         settings: &EngineSettings,
         broker: &RecoveredBrokerState,
     ) -> Result<Option<MissingPartition>, BootError> {
@@ -189,7 +189,7 @@ impl Replica<'_> {
     }
 
     /// The offset after the last redo record of each generation.
-    async fn redo_ends<E: Env>(&self, env: &E) -> LogOffsets {
+    async fn redo_ends(&self, env: &Env) -> LogOffsets {
         let mut ends = LogOffsets::new();
         for redo in self.redo {
             // The log is missing even if its redo records cannot be read.
@@ -217,15 +217,15 @@ fn is_segment(entry: &DirEntry) -> bool {
     })
 }
 
-async fn list_if_present<E: Env>(env: &E, dir: &Path) -> Result<Vec<DirEntry>, BootError> {
+async fn list_if_present(env: &Env, dir: &Path) -> Result<Vec<DirEntry>, BootError> {
     match env.list_dir(dir).await {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
         listed => listed.map_err(|source| BootError::Io { path: dir.to_owned(), source }),
     }
 }
 
-async fn read_missing_partitions<E: Env>(
-    env: &E,
+async fn read_missing_partitions(
+    env: &Env,
     log_dir: &Path,
 ) -> Result<Vec<MissingPartition>, BootError> {
     let path = log_dir.join(MISSING_PARTITIONS);
@@ -238,12 +238,7 @@ async fn read_missing_partitions<E: Env>(
 }
 
 /// Logs the missing partitions of a log directory, and brings its file up to date.
-async fn report<E: Env>(
-    env: &E,
-    log_dir: &Path,
-    before: &[MissingPartition],
-    now: &[MissingPartition],
-) {
+async fn report(env: &Env, log_dir: &Path, before: &[MissingPartition], now: &[MissingPartition]) {
     let path = log_dir.join(MISSING_PARTITIONS);
     if let Some(first) = now.first() {
         tracing::error!(partitions = now.len(), first = first.directory_name(), list = %path.display(),

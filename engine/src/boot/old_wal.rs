@@ -5,19 +5,20 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use millrace_base::limits::{BLOCK_BYTES, WAL_FILE_BYTES};
+use millrace_formats::types::ShardId;
+use millrace_io::join_all::join_all;
+use millrace_io::{DirEntry, Env, File, OpenMode};
+
 use super::durability::record_durability;
 use super::recovery::RecoveredBrokerState;
 use super::shard_tasks::run_on_shards;
 use super::{BootError, EngineSettings};
-use crate::io::join_all::join_all;
-use crate::io::{DirEntry, Env, File, OpenMode};
-use crate::limits::{BLOCK_BYTES, WAL_FILE_BYTES};
 use crate::rpc::ShardClient;
 use crate::shard::call::{AllowWalGrowth, AwaitRecovery};
 use crate::storage::write::void_wal::void_wal_file;
 use crate::storage::write::wal_file::{parse_wal_file_name, read_wal_file};
 use crate::storage::{DirectIo, is_full};
-use crate::types::ShardId;
 use crate::wal::allocator::WalFileId;
 use crate::wal::extents::RedoIndex;
 use crate::wal::format::{FormatError, VOID_SHARD, read_superblock};
@@ -50,8 +51,8 @@ impl WalFileFound {
 }
 
 /// Finds the WAL files of all shards among the entries of a log directory. Reads only their first blocks.
-pub(super) async fn find_wal_files<E: Env>(
-    env: &E,
+pub(super) async fn find_wal_files(
+    env: &Env,
     directory: usize,
     entries: &[DirEntry],
 ) -> Result<Vec<WalFileFound>, BootError> {
@@ -66,7 +67,7 @@ pub(super) async fn find_wal_files<E: Env>(
             let path = entry.path.clone();
             let (size, first_block) = read.map_err(|source| read_failure(&path, source))?;
             let sequence = read_sequence(env, &path, &first_block).await?;
-            let is_full_length = size == WAL_FILE_BYTES;
+            let is_full_length = size == WAL_FILE_BYTES.get();
             let is_void = read_superblock(&first_block).is_ok_and(|it| it.shard == VOID_SHARD);
             files.push(WalFileFound {
                 directory,
@@ -82,8 +83,8 @@ pub(super) async fn find_wal_files<E: Env>(
     Ok(files)
 }
 
-async fn read_sequence<E: Env>(
-    env: &E,
+async fn read_sequence(
+    env: &Env,
     path: &Path,
     first_block: &[u8],
 ) -> Result<Option<u64>, BootError> {
@@ -118,8 +119,8 @@ pub(super) fn read_failure(path: &Path, source: io::Error) -> BootError {
 
 /// After a clean shutdown, voids the files that still have entries, with a `sequence` above that of all files. Removes those that cannot be
 /// overwritten. Returns the files that are left.
-pub(super) async fn void_old_wal_files<E: Env>(
-    env: &E,
+pub(super) async fn void_old_wal_files(
+    env: &Env,
     files: &[WalFileFound],
     sequence: u64,
 ) -> Result<Vec<WalFileFound>, BootError> {
@@ -133,8 +134,8 @@ pub(super) async fn void_old_wal_files<E: Env>(
     Ok(left)
 }
 
-async fn void_or_remove<E: Env>(
-    env: &E,
+async fn void_or_remove(
+    env: &Env,
     found: &WalFileFound,
     sequence: u64,
 ) -> io::Result<Option<WalFileFound>> {
@@ -156,15 +157,15 @@ async fn void_or_remove<E: Env>(
 
 /// Verifies the entries of the files on all shards, and returns their redo records. If a file cannot be read, `on_failure` gets the index of its log
 /// directory, and decides whether the broker can start without it.
-pub(super) async fn index_wal_files<E: Env>(
-    client: &ShardClient<E>,
+pub(super) async fn index_wal_files(
+    client: &ShardClient,
     settings: &EngineSettings,
     files: &[WalFileFound],
     mut on_failure: impl FnMut(usize, BootError) -> Result<(), BootError>,
 ) -> Result<RedoByPartition, BootError> {
     let mut used: Vec<_> = files.iter().filter(|found| found.may_have_entries()).cloned().collect();
     used.sort_by_key(|found| found.sequence);
-    let files_in_memory = settings.memory_bytes / MEMORY_DIVISOR / WAL_FILE_BYTES as usize;
+    let files_in_memory = settings.memory_bytes / MEMORY_DIVISOR / WAL_FILE_BYTES.get() as usize;
     let shards = files_in_memory.clamp(1, settings.shards.into());
     // Two files keep a shard busy, and more would only take memory.
     let concurrent = (files_in_memory.min(CONCURRENT_FILES_MAX.max(2 * shards)) / shards).max(1);
@@ -173,7 +174,7 @@ pub(super) async fn index_wal_files<E: Env>(
     let tasks = used.chunks(used.len().div_ceil(shards).max(1)).map(|files| {
         let (files, first_cached) = (files.to_vec(), uncached);
         uncached = uncached.saturating_sub(files.len());
-        async move |env: E| verify_files(&env, &files, concurrent, first_cached).await
+        async move |env: Env| verify_files(&env, &files, concurrent, first_cached).await
     });
     let mut all = RedoByPartition::new();
     for (redo, failures) in run_on_shards(client, tasks.collect()).await? {
@@ -188,8 +189,8 @@ pub(super) async fn index_wal_files<E: Env>(
 
 /// Reads `concurrent` files at a time, and keeps those from the index `first_cached` in memory. Returns their redo records, and the log
 /// directories of unreadable files.
-async fn verify_files<E: Env>(
-    env: &E,
+async fn verify_files(
+    env: &Env,
     files: &[WalFileFound],
     concurrent: usize,
     first_cached: usize,
@@ -226,8 +227,8 @@ async fn verify_files<E: Env>(
 
 /// Once every partition is open, segments hold everything from the old write-ahead log files: removes these files and lets the shards
 /// create new ones.
-pub(super) async fn retire_old_wal_files<E: Env>(
-    client: &ShardClient<E>,
+pub(super) async fn retire_old_wal_files(
+    client: &ShardClient,
     settings: &EngineSettings,
     broker: RecoveredBrokerState,
 ) {
@@ -246,10 +247,7 @@ pub(super) async fn retire_old_wal_files<E: Env>(
 }
 
 /// Returns whether all partitions have been recovered.
-async fn remove_old_wal_files<E: Env>(
-    client: &ShardClient<E>,
-    broker: &RecoveredBrokerState,
-) -> bool {
+async fn remove_old_wal_files(client: &ShardClient, broker: &RecoveredBrokerState) -> bool {
     let calls: Vec<_> =
         (0..client.shards()).map(|shard| client.call(shard, AwaitRecovery)).collect();
     let mut is_complete = true;

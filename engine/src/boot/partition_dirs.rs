@@ -6,15 +6,16 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use millrace_formats::types::{TopicId, TopicPartition, Uuid};
+use millrace_io::Env;
+use millrace_metadata::MetadataImage;
+use millrace_metadata::placement::LogDirs;
+use millrace_metadata::topics::{DIRECTORY_LOST, DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED};
+
 use super::strays::Strays;
 use super::{BootError, EngineSettings};
-use crate::io::Env;
 use crate::log::file_names::{DirectoryKind, PartitionDirectoryName};
 use crate::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
-use crate::metadata::MetadataImage;
-use crate::metadata::placement::LogDirs;
-use crate::metadata::topics::{DIRECTORY_LOST, DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED};
-use crate::types::{TopicId, TopicPartition, Uuid};
 
 /// `partition.metadata` has one line.
 const PARTITION_METADATA_BYTES_MAX: usize = 64 * 1024;
@@ -32,8 +33,8 @@ struct PartitionLocation {
 /// # Errors
 /// If a log directory cannot be read or changed, or a partition is in two of them, the metadata name neither, and it cannot be copied
 /// from another broker.
-pub(super) async fn locate_partitions<E: Env>(
-    start: &Strays<'_, E>,
+pub(super) async fn locate_partitions(
+    start: &Strays<'_>,
 ) -> Result<BTreeMap<TopicPartition, Uuid>, BootError> {
     let Strays { env, settings, image, broker } = *start;
     let directories = &broker.identity.log_dirs;
@@ -115,8 +116,8 @@ pub(super) async fn locate_partitions<E: Env>(
 }
 
 /// Lists the directories of all partitions in the metadata, and separately those of unknown partitions.
-async fn list_partition_dirs<E: Env>(
-    env: &E,
+async fn list_partition_dirs(
+    env: &Env,
     settings: &EngineSettings,
     directories: &LogDirs,
     image: &MetadataImage,
@@ -148,16 +149,13 @@ async fn list_partition_dirs<E: Env>(
 }
 
 /// The topic id recorded in a partition's directory, if there is one.
-pub(super) async fn read_topic_id<E: Env>(
-    env: &E,
-    dir: &Path,
-) -> Result<Option<TopicId>, BootError> {
+pub(super) async fn read_topic_id(env: &Env, dir: &Path) -> Result<Option<TopicId>, BootError> {
     Ok(read_partition_metadata(env, dir).await?.map(|metadata| metadata.topic_id))
 }
 
 /// The content of `partition.metadata` in a partition's directory, if there is a valid one.
-pub(super) async fn read_partition_metadata<E: Env>(
-    env: &E,
+pub(super) async fn read_partition_metadata(
+    env: &Env,
     dir: &Path,
 ) -> Result<Option<PartitionMetadata>, BootError> {
     let path = dir.join(PARTITION_METADATA);

@@ -4,6 +4,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use millrace_base::inject_fault;
+use millrace_formats::types::{LogId, ShardId, TopicPartition, Uuid};
+use millrace_io::join_all::join_all;
+use millrace_io::shortage::remedy_for;
+use millrace_io::{DirEntry, Env};
+use millrace_metadata::MetadataImage;
+use millrace_metadata::loader::DeletedTopics;
+use millrace_metadata::owners::Owners;
+use millrace_metadata::placement::LogDirs;
 
 use super::EngineSettings;
 use super::broker_epoch::{BROKER_EPOCH, read_broker_epoch};
@@ -14,19 +23,12 @@ use super::error::BootError;
 use super::migration::{Generations, migrate};
 use super::old_wal::{WalFileFound, find_wal_files, index_wal_files, void_old_wal_files};
 use super::wal_dirs::{read_wal_dir, renew_link};
-use crate::io::join_all::join_all;
-use crate::io::shortage::remedy_for;
-use crate::io::{DirEntry, Env};
 use crate::log::clean_shutdown::{CLEAN_SHUTDOWN, parse_clean_shutdown};
 use crate::log::meta_properties::MetaProperties;
 use crate::log::offset_checkpoint::{
     CLEANER_OFFSETS, HIGH_WATERMARKS, LOG_START_OFFSETS, LogOffsets, merge_offsets,
 };
 use crate::log::wal_identity::WalLink;
-use crate::metadata::MetadataImage;
-use crate::metadata::loader::DeletedTopics;
-use crate::metadata::owners::Owners;
-use crate::metadata::placement::LogDirs;
 use crate::partition::segment_checkpoint::SegmentCheckpoint;
 use crate::rpc::{BrokerIdentity, ShardClient};
 use crate::shard::RecoveredState;
@@ -42,7 +44,6 @@ use crate::storage::write::checkpoint_files::offsets_file_name;
 use crate::storage::write::checkpoint_files::read_offsets;
 use crate::storage::write::checkpoint_files::read_offsets_by_name;
 use crate::storage::write::wal_file::NO_DOWNGRADE;
-use crate::types::{LogId, ShardId, TopicPartition, Uuid};
 use crate::wal::replay::{self, RedoByPartition};
 
 /// Maximum size of `meta.properties`. Bytes.
@@ -144,8 +145,8 @@ impl LogDirContents {
 ///
 /// `identify` gets the cluster id of the directories, if they are not new, and what they contain. It returns the cluster id to use.
 /// If it fails, the logs are still as the last run has left them.
-pub(super) async fn recover_state<E: Env>(
-    client: &ShardClient<E>,
+pub(super) async fn recover_state(
+    client: &ShardClient,
     settings: &EngineSettings,
     in_cluster: bool,
     identify: impl AsyncFnOnce(Option<String>, &[LogDirContents]) -> Result<String, BootError>,
@@ -233,8 +234,8 @@ pub(super) async fn recover_state<E: Env>(
 }
 
 /// Releases the reserved space, and migrates the directories of the first release. Returns the directories that have not failed.
-async fn prepare_log_dirs<E: Env>(
-    env: &E,
+async fn prepare_log_dirs(
+    env: &Env,
     settings: &EngineSettings,
     seen: Vec<LogDirContents>,
     failed: &mut Vec<usize>,
@@ -272,8 +273,8 @@ async fn prepare_log_dirs<E: Env>(
 }
 
 /// Voids the WAL files after a clean shutdown. Returns the directories that have not failed.
-async fn void_wal<E: Env>(
-    env: &E,
+async fn void_wal(
+    env: &Env,
     settings: &EngineSettings,
     seen: Vec<LogDirContents>,
     failed: &mut Vec<usize>,
@@ -315,8 +316,8 @@ fn take_offline(
 
 /// Lists a log directory, checks the versions of its files, reads `meta.properties`, and checks its WAL directory. Creates the
 /// log directory if it does not exist, and changes nothing else.
-async fn read_log_dir<E: Env>(
-    env: &E,
+async fn read_log_dir(
+    env: &Env,
     settings: &EngineSettings,
     index: usize,
 ) -> Result<LogDirContents, BootError> {
@@ -363,8 +364,8 @@ async fn read_log_dir<E: Env>(
 }
 
 /// Recovers the state in a log directory. Returns the directory's id.
-async fn recover_log_dir<E: Env>(
-    env: &E,
+async fn recover_log_dir(
+    env: &Env,
     settings: &EngineSettings,
     directory: &LogDirContents,
     inherited: &mut RecoveredBrokerState,
@@ -524,8 +525,8 @@ impl RecoveredBrokerState {
 
 /// Converts Kafka's checkpoint files, which identify partitions by topic name, to files by topic id. This has to happen before any
 /// topic can be deleted and another one created with its name.
-pub(super) async fn convert_kafka_checkpoints<E: Env>(
-    env: &E,
+pub(super) async fn convert_kafka_checkpoints(
+    env: &Env,
     settings: &EngineSettings,
     image: &MetadataImage,
     broker: &mut RecoveredBrokerState,
@@ -570,14 +571,14 @@ pub(super) async fn convert_kafka_checkpoints<E: Env>(
     Ok(())
 }
 
-pub(super) async fn read_small<E: Env>(env: &E, path: &Path) -> Result<Vec<u8>, BootError> {
+pub(super) async fn read_small(env: &Env, path: &Path) -> Result<Vec<u8>, BootError> {
     env.read_file(path, SMALL_FILE_BYTES_MAX)
         .await
         .map_err(|source| BootError::Io { path: path.to_owned(), source })
 }
 
 /// Removes directories of deleted partitions that still existed when the broker stopped.
-fn remove_deleted_partitions<E: Env>(env: &E, entries: &[DirEntry]) {
+fn remove_deleted_partitions(env: &Env, entries: &[DirEntry]) {
     for entry in entries.iter().filter(|entry| entry.is_dir && entry.name.ends_with("-delete")) {
         let (env, path) = (env.clone(), entry.path.clone());
         env.clone().spawn(async move {

@@ -1,19 +1,20 @@
-//! Refuses to start, or to continue, with metadata that the broker cannot honour. [`crate::metadata::support`] has the rules.
+//! Refuses to start, or to continue, with metadata that the broker cannot honour. [`millrace_metadata::support`] has the rules.
+
+use millrace_io::Env;
+use millrace_metadata::MetadataImage;
+use millrace_metadata::broker_config::BrokerOverrides;
+use millrace_metadata::delta::MetadataUpdate;
+use millrace_metadata::support::{self, Refusal};
+use millrace_metadata::topics::DIRECTORY_LOST;
 
 use super::partition_dirs::read_topic_id;
 use super::{BootError, EngineSettings};
-use crate::io::Env;
 use crate::log::file_names::directory_name;
-use crate::metadata::MetadataImage;
-use crate::metadata::broker_config::BrokerOverrides;
-use crate::metadata::delta::MetadataUpdate;
-use crate::metadata::support::{self, Refusal};
-use crate::metadata::topics::DIRECTORY_LOST;
 use crate::signals::Suspension;
 
 /// Checks the metadata that the broker starts with, before any partition is opened or moved.
-pub(super) async fn check_first_metadata<E: Env>(
-    env: &E,
+pub(super) async fn check_first_metadata(
+    env: &Env,
     settings: &EngineSettings,
     image: &MetadataImage,
 ) -> Result<(), BootError> {
@@ -33,8 +34,8 @@ fn access_refusal(settings: &EngineSettings, image: &MetadataImage) -> Option<Re
 /// and a later leader deletes the remote segments before that offset.
 ///
 /// A replica that is recorded as lost was refused while millrace ran, and has all of its records. Kafka would have reported its directory.
-async fn check_tiered_replicas<E: Env>(
-    env: &E,
+async fn check_tiered_replicas(
+    env: &Env,
     settings: &EngineSettings,
     image: &MetadataImage,
 ) -> Result<(), BootError> {

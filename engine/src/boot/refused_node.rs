@@ -6,8 +6,8 @@
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use crate::io::Env;
-use crate::types::NodeId;
+use millrace_formats::types::NodeId;
+use millrace_io::Env;
 
 /// The name of the file in the directory of the metadata log. It has the line `node.id=N`, and then the reason.
 pub const REFUSAL_FILE: &str = "millrace-refused";
@@ -24,7 +24,7 @@ pub fn message(dir: &Path, reason: &str) -> String {
 ///
 /// # Errors
 /// If the file cannot be written.
-pub async fn record(env: &impl Env, dir: &Path, node_id: NodeId, reason: &str) -> io::Result<()> {
+pub async fn record(env: &Env, dir: &Path, node_id: NodeId, reason: &str) -> io::Result<()> {
     env.create_dir(dir).await?;
     let text = format!("node.id={node_id}\n{reason}\n");
     env.write_file_atomically(&dir.join(REFUSAL_FILE), text.into()).await
@@ -34,7 +34,7 @@ pub async fn record(env: &impl Env, dir: &Path, node_id: NodeId, reason: &str) -
 ///
 /// # Errors
 /// If the file cannot be read.
-pub async fn find(env: &impl Env, dir: &Path, node_id: NodeId) -> io::Result<Option<String>> {
+pub async fn find(env: &Env, dir: &Path, node_id: NodeId) -> io::Result<Option<String>> {
     let bytes = match env.read_file(&dir.join(REFUSAL_FILE), FILE_BYTES_MAX).await {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         read => read?,

@@ -4,31 +4,33 @@
 use std::io;
 use std::path::Path;
 
+use millrace_base::Limit;
+use millrace_base::limits::{METADATA_RESERVED_BYTES, WAL_FILE_BYTES};
+use millrace_formats::types::ShardId;
+use millrace_io::memory::align_up;
+use millrace_io::{DirEntry, Env, File, OpenMode};
+use millrace_metadata::MetadataImage;
+use millrace_metadata::broker_config::BrokerOverrides;
+
 use super::recovery::RecoveredBrokerState;
 use super::shard_tasks::run_on_shards;
 use super::{BootError, EngineSettings};
-use crate::io::{DirEntry, Env, File, OpenMode};
-use crate::limits::{METADATA_RESERVED_BYTES, WAL_FILE_BYTES};
 use crate::log::file_names::{FileKind, LogFileName};
 use crate::log::segment::OpenSegment;
-use crate::memory::align_up;
-use crate::metadata::MetadataImage;
-use crate::metadata::broker_config::BrokerOverrides;
 use crate::rpc::ShardClient;
 use crate::shard::RecoveredState;
 use crate::storage::write::wal_file::is_reserve_file_name;
 use crate::storage::write::wal_file::is_temporary_wal_file_name;
 use crate::storage::write::wal_file::reserve_recovery_space;
-use crate::types::ShardId;
 
 /// Space for the small files that every start writes, such as `quorum-state`.
-const START_BYTES: u64 = WAL_FILE_BYTES / 32;
+const START_BYTES: Limit<u64> = Limit::new(WAL_FILE_BYTES.usual / 32, WAL_FILE_BYTES.small / 32);
 /// Space in the metadata log for the two records that take the leader epoch of a partition from the clock.
 const EPOCH_JUMP_BYTES: u64 = 160;
 
 /// Frees the space that the previous start reserved, and that of WAL files which it did not complete.
-pub(super) async fn release_reserved_space<E: Env>(
-    env: &E,
+pub(super) async fn release_reserved_space(
+    env: &Env,
     log_dir: &Path,
     entries: &[DirEntry],
 ) -> Result<(), BootError> {
@@ -42,7 +44,7 @@ pub(super) async fn release_reserved_space<E: Env>(
 }
 
 /// Removing alone frees nothing while the file is open, and the kernel closes the files of a killed process in the background.
-async fn empty_and_remove<E: Env>(env: &E, path: &Path) -> io::Result<()> {
+async fn empty_and_remove(env: &Env, path: &Path) -> io::Result<()> {
     let opened = env.open(path, OpenMode::ReadWrite).await;
     env.remove_file(path).await?;
     match opened {
@@ -53,12 +55,12 @@ async fn empty_and_remove<E: Env>(env: &E, path: &Path) -> io::Result<()> {
 }
 
 /// Reserves space for the next start, which needs some even if there is no write-ahead log. Takes less if the disk is nearly full.
-pub(super) async fn reserve_for_start<E: Env>(
-    env: &E,
+pub(super) async fn reserve_for_start(
+    env: &Env,
     log_dir: &Path,
     shard: ShardId,
 ) -> Result<(), BootError> {
-    for bytes in [START_BYTES, START_BYTES / 2, START_BYTES / 8] {
+    for bytes in [START_BYTES.get(), START_BYTES.get() / 2, START_BYTES.get() / 8] {
         match reserve_recovery_space(env, log_dir, shard, bytes).await {
             Ok(_) => return Ok(()),
             Err(failure) if failure.is_full => {}
@@ -71,8 +73,8 @@ pub(super) async fn reserve_for_start<E: Env>(
 
 /// Reserves space for the next start, and recovery space for the write-ahead log files that will be reused. Discards the files if the
 /// disk is full.
-pub(super) async fn reserve_for_wal_files<E: Env>(
-    client: &ShardClient<E>,
+pub(super) async fn reserve_for_wal_files(
+    client: &ShardClient,
     settings: &EngineSettings,
     shards: &mut [RecoveredState],
     broker: &mut RecoveredBrokerState,
@@ -85,8 +87,8 @@ pub(super) async fn reserve_for_wal_files<E: Env>(
     }
     let tasks = (0..).zip(&*shards).map(|(shard, recovered)| {
         let log_dir = settings.log_dir_of(shard).to_owned();
-        let bytes = recovered.reusable_wal_files.len() as u64 * WAL_FILE_BYTES;
-        async move |env: E| match bytes {
+        let bytes = recovered.reusable_wal_files.len() as u64 * WAL_FILE_BYTES.get();
+        async move |env: Env| match bytes {
             0 => Ok(0),
             _ => reserve_recovery_space(&env, &log_dir, shard, bytes).await,
         }
@@ -109,8 +111,8 @@ pub(super) async fn reserve_for_wal_files<E: Env>(
 
 /// Reserves space behind the end of the metadata log, if it has a file. Returns whether the disk is too full for that and for new leader
 /// epochs of all partitions in `image`.
-pub(super) async fn reserve_after_metadata_log<E: Env>(
-    env: &E,
+pub(super) async fn reserve_after_metadata_log(
+    env: &Env,
     settings: &EngineSettings,
     image: &MetadataImage,
     active: &mut OpenSegment,
@@ -130,7 +132,7 @@ pub(super) async fn reserve_after_metadata_log<E: Env>(
         settings.broker_config.settings(&BrokerOverrides::default()).topic_defaults.has_store;
     let partitions: usize = image.topics.iter().map(|it| it.partitions.len()).sum();
     let jump_bytes = if has_store { align_up(partitions as u64 * EPOCH_JUMP_BYTES) } else { 0 };
-    let mut len = align_up(active.bytes()) + METADATA_RESERVED_BYTES + jump_bytes;
+    let mut len = align_up(active.bytes()) + METADATA_RESERVED_BYTES.get() + jump_bytes;
     let mut allocated = file.allocate(len).await;
     let is_disk_full = lacks_space(&allocated);
     if is_disk_full && jump_bytes > 0 {
@@ -139,7 +141,7 @@ pub(super) async fn reserve_after_metadata_log<E: Env>(
     }
     if lacks_space(&allocated) {
         // This start has to append to the log, and `reserve_for_start` would take the last space.
-        len = align_up(active.bytes() + START_BYTES / 4);
+        len = align_up(active.bytes() + START_BYTES.get() / 4);
         allocated = file.allocate(len).await;
     }
     match allocated {

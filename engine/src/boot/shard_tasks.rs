@@ -5,20 +5,20 @@ use std::collections::BTreeMap;
 use std::sync::mpsc::channel;
 
 use futures_lite::future::BoxedLocal;
+use millrace_io::Env;
 
 use super::BootError;
-use crate::io::Env;
 use crate::rpc::ShardClient;
 
-type Task<E> = Box<dyn FnOnce(E) -> BoxedLocal<()> + Send>;
+type Task = Box<dyn FnOnce(Env) -> BoxedLocal<()> + Send>;
 
 /// Runs the first task on shard 0, the second on shard 1 and so on, all at the same time. Returns their results in this order.
 ///
 /// # Errors
 /// [`BootError::Stopped`] if the broker shuts down, because the other shards may have ended.
-pub(super) async fn run_on_shards<E: Env, T: Send + 'static>(
-    client: &ShardClient<E>,
-    tasks: Vec<impl AsyncFnOnce(E) -> T + Send + 'static>,
+pub(super) async fn run_on_shards<T: Send + 'static>(
+    client: &ShardClient,
+    tasks: Vec<impl AsyncFnOnce(Env) -> T + Send + 'static>,
 ) -> Result<Vec<T>, BootError> {
     let (env, count) = (client.env(), tasks.len());
     let mut tasks = tasks.into_iter();
@@ -26,7 +26,7 @@ pub(super) async fn run_on_shards<E: Env, T: Send + 'static>(
     let (sender, finished) = channel();
     for (shard, task) in (1..).zip(tasks) {
         let (sender, waker) = (sender.clone(), env.waker());
-        let task: Task<E> = Box::new(move |env| {
+        let task: Task = Box::new(move |env| {
             Box::pin(async move {
                 drop(sender.send((shard, task(env).await)));
                 waker.wake();
@@ -48,7 +48,7 @@ pub(super) async fn run_on_shards<E: Env, T: Send + 'static>(
 }
 
 /// Runs a task that shard 0 has sent.
-pub(super) async fn run_received<E: Env>(env: &E, task: Box<dyn Any + Send>) {
-    let task = task.downcast::<Task<E>>().expect("all shards have the same kind of environment");
+pub(super) async fn run_received(env: &Env, task: Box<dyn Any + Send>) {
+    let task = task.downcast::<Task>().expect("all shards have the same kind of environment");
     task(env.clone()).await;
 }

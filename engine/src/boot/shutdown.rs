@@ -4,6 +4,8 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 
+use millrace_formats::types::ShardId;
+
 use super::EngineSettings;
 use super::durability::DURABILITY;
 use super::recovery::RECOVERY_POINTS;
@@ -15,7 +17,6 @@ use crate::log::offset_checkpoint::{
 use crate::shard::housekeeping::NamedOffset;
 use crate::storage::write::checkpoint_files::CLEAN_SHUTDOWN_RECOVERY_POINTS;
 use crate::storage::write::checkpoint_files::format_checkpoint;
-use crate::types::ShardId;
 
 /// Writes the checkpoint files of each log directory, and the clean shutdown marker if all of its shards stopped cleanly. No
 /// shard runs any more, so this is ordinary blocking I/O.

@@ -11,10 +11,27 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_lite::future::BoxedLocal;
+use millrace_base::limits::{
+    METADATA_RESERVED_BYTES, SHARD_INCOMING_MESSAGES_MAX, SHARD_QUEUE_MESSAGES_MAX,
+};
+use millrace_formats::types::{ShardId, TopicPartition, Uuid};
+use millrace_io::runtime::{Runtime, ShardSpec};
+use millrace_io::shard_queue::{ShardQueueReceiver, ShardQueueSender, shard_queue};
+use millrace_io::{Env, Wake};
+use millrace_metadata::MetadataImage;
+use millrace_metadata::bootstrap::{self, NewEpoch};
+use millrace_metadata::controller::Controller;
+use millrace_metadata::controller::call::BrokerRegistration;
+use millrace_metadata::quorum_state::{QUORUM_STATE, QuorumState};
+use millrace_metadata::shard_assignments::ShardAssignments;
+use millrace_metadata::snapshot::SnapshotId;
+use millrace_metadata::snapshot_schedule::SnapshotSchedule;
+use millrace_metadata::topic_config::TopicConfig;
+use millrace_metadata::topics::DIRECTORY_LOST;
 
 use super::broker_epoch::record_broker_epoch;
 use super::checkpoint_handover::hand_over_checkpoints;
-use super::cluster::{ClusterMember, ClusterMetadata};
+use super::cluster::{ClusterHooks, ClusterMetadata};
 use super::identity::new_id;
 use super::initial_users::add_initial_records;
 use super::load_metadata::load_metadata_log;
@@ -32,25 +49,10 @@ use super::unfinished_moves::{complete_moves, restart_moves};
 use super::wal_dirs::link_wal_dirs;
 use super::{BootError, EngineSettings};
 use crate::driver::{Driver, ShardShutdown};
-use crate::io::ring::RingEnv;
-use crate::io::runtime::{Runtime, ShardSpec};
-use crate::io::shard_queue::{ShardQueueReceiver, ShardQueueSender, shard_queue};
-use crate::io::{Env, Wake};
-use crate::limits::{
-    METADATA_RESERVED_BYTES, SHARD_INCOMING_MESSAGES_MAX, SHARD_QUEUE_MESSAGES_MAX,
-};
 use crate::log::offset_checkpoint::LogOffsets;
-use crate::metadata::MetadataImage;
-use crate::metadata::bootstrap::{self, NewEpoch};
-use crate::metadata::controller::Controller;
-use crate::metadata::controller::call::BrokerRegistration;
-use crate::metadata::quorum_state::{QUORUM_STATE, QuorumState};
-use crate::metadata::shard_assignments::ShardAssignments;
-use crate::metadata::snapshot::SnapshotId;
-use crate::metadata::snapshot_schedule::SnapshotSchedule;
-use crate::metadata::topics::DIRECTORY_LOST;
 use crate::partition::append::Clock;
 use crate::partition::{Partition, RecoveredLog, epochs};
+use crate::released::Ignored;
 use crate::rpc::{BrokerIdentity, Message, ShardClient};
 use crate::shard::controller_host::{ControllerHost, METADATA_PARTITION};
 use crate::shard::event::{Event, Job, Open, StorageError};
@@ -58,8 +60,6 @@ use crate::shard::log_dir_moves::MovePartition;
 use crate::shard::{RecoveredState, Shard};
 use crate::signals::{BrokerEpoch, BrokerSignals};
 use crate::storage::{Storage, StorageSettings};
-use crate::topic_config::TopicConfig;
-use crate::types::{ShardId, TopicPartition, Uuid};
 
 const METADATA_TOPIC: &str = "__cluster_metadata";
 const QUORUM_STATE_BYTES_MAX: usize = 64 * 1024;
@@ -89,8 +89,8 @@ pub fn connect_shards(wakes: &[Arc<dyn Wake>]) -> Vec<ShardQueues> {
             receivers: Vec::new(),
         })
         .collect();
-    let capacity =
-        (count.saturating_sub(1) * SHARD_QUEUE_MESSAGES_MAX).min(SHARD_INCOMING_MESSAGES_MAX);
+    let capacity = (count.saturating_sub(1) * SHARD_QUEUE_MESSAGES_MAX.get())
+        .min(SHARD_INCOMING_MESSAGES_MAX.get());
     for (to, wake) in wakes.iter().enumerate() {
         let (sender, receiver) =
             (count > 1).then(|| shard_queue(capacity, Arc::clone(wake))).unzip();
@@ -103,11 +103,11 @@ pub fn connect_shards(wakes: &[Arc<dyn Wake>]) -> Vec<ShardQueues> {
 }
 
 /// The server of one shard. It starts once the broker is registered.
-pub type ShardServer<E> =
-    Box<dyn FnOnce(ShardClient<E>, BrokerIdentity) -> Pin<Box<dyn Future<Output = ()>>>>;
+pub type ShardServer<E = Env> = <E as Ignored<Serve>>::Type;
+type Serve = Box<dyn FnOnce(ShardClient, BrokerIdentity) -> Pin<Box<dyn Future<Output = ()>>>>;
 
 /// Creates what shard 0 needs if the broker belongs to a cluster.
-pub type ClusterMemberFactory = Box<dyn FnOnce(RingEnv) -> ClusterMember<RingEnv> + Send>;
+pub type ClusterMemberFactory = Box<dyn FnOnce(Env) -> ClusterHooks + Send>;
 
 /// A running broker.
 pub struct EngineHandle {
@@ -139,7 +139,7 @@ pub fn start<S>(
     serve: S,
 ) -> Result<(EngineHandle, BrokerSignals, BrokerIdentity), Box<dyn std::error::Error + Send + Sync>>
 where
-    S: Fn(ShardId) -> ShardServer<RingEnv> + Clone + Send + 'static,
+    S: Fn(ShardId) -> ShardServer + Clone + Send + 'static,
 {
     if usize::from(settings.shards) < settings.log_dirs.len() {
         return Err("there are more log directories than shards: raise millrace.shards".into());
@@ -172,7 +172,7 @@ where
                 (Arc::clone(&settings), serve.clone(), signals.clone());
             let (report, shard_shutdowns) = (report.clone(), stopped_sender.clone());
             let cluster = cluster.take_if(|_| queues.shard == 0);
-            let main = async move |env: RingEnv| {
+            let main = async move |env: Env| {
                 let shard = queues.shard;
                 let serve = serve(shard);
                 let cluster = cluster.map(|create| create(env.clone()));
@@ -228,13 +228,13 @@ where
 ///
 /// # Errors
 /// On shard 0, if a log directory cannot be used.
-pub async fn run_shard<E: Env>(
-    env: E,
+pub async fn run_shard(
+    env: Env,
     queues: ShardQueues,
     settings: Arc<EngineSettings>,
     signals: BrokerSignals,
-    cluster: Option<ClusterMember<E>>,
-    serve: ShardServer<E>,
+    cluster: Option<ClusterHooks>,
+    serve: ShardServer,
     report: &Sender<Result<BrokerIdentity, BootError>>,
 ) -> Result<ShardShutdown, BootError> {
     let ShardQueues { shard, senders, receivers } = queues;
@@ -323,11 +323,11 @@ pub async fn run_shard<E: Env>(
 }
 
 /// Runs a shard other than shard 0, which sends it what was found on disk.
-async fn run_other_shard<E: Env>(
-    client: ShardClient<E>,
+async fn run_other_shard(
+    client: ShardClient,
     receivers: Vec<ShardQueueReceiver<Message>>,
     settings: &EngineSettings,
-    serve: ShardServer<E>,
+    serve: ShardServer,
 ) -> ShardShutdown {
     let Some((recovered, identity)) = wait_for_recovered_state(&client, &receivers).await else {
         return ShardShutdown::default();
@@ -340,12 +340,12 @@ async fn run_other_shard<E: Env>(
     driver.run(Some(Box::new(move |client| serve(client, identity)))).await
 }
 
-pub(super) fn create_storage<E: Env>(
-    env: &E,
+pub(super) fn create_storage(
+    env: &Env,
     settings: &EngineSettings,
     shard: ShardId,
     recovered: &RecoveredState,
-) -> Storage<E> {
+) -> Storage {
     let descriptors = settings.per_shard(settings.file_descriptors);
     let settings = StorageSettings {
         shard,
@@ -386,9 +386,9 @@ impl Metadata {
 
     /// Finds the log directory of each replica. Returns the moves to start again, and the replicas that are in another directory than
     /// recorded. The controller of a single node gets them with the registration.
-    async fn locate_replicas<E: Env>(
+    async fn locate_replicas(
         &mut self,
-        env: &E,
+        env: &Env,
         settings: &EngineSettings,
         broker: &mut RecoveredBrokerState,
     ) -> Result<(Vec<MovePartition>, BTreeMap<TopicPartition, Uuid>), BootError> {
@@ -410,9 +410,9 @@ impl Metadata {
     }
 
     /// Gives shard 0 what it needs to publish metadata. Returns those of a cluster, which have not been published yet.
-    fn attach<E: Env>(
+    fn attach(
         self,
-        env: &E,
+        env: &Env,
         settings: &EngineSettings,
         core: &mut Shard,
     ) -> Option<ClusterMetadata> {
@@ -439,8 +439,8 @@ impl Metadata {
 }
 
 /// Waits until shard 0 sends the state recovered for this shard. Returns `None` if the broker shuts down before that.
-async fn wait_for_recovered_state<E: Env>(
-    client: &ShardClient<E>,
+async fn wait_for_recovered_state(
+    client: &ShardClient,
     receivers: &[ShardQueueReceiver<Message>],
 ) -> Option<(RecoveredState, BrokerIdentity)> {
     loop {
@@ -460,10 +460,10 @@ async fn wait_for_recovered_state<E: Env>(
 type MetadataLog = (Partition<crate::shard::PendingAppend>, NewEpoch, SnapshotSchedule, bool);
 
 /// Recovers and replays the metadata log, and starts a new controller epoch.
-async fn open_metadata_log<E: Env>(
-    env: &E,
+async fn open_metadata_log(
+    env: &Env,
     settings: &EngineSettings,
-    storage: &Storage<E>,
+    storage: &Storage,
     broker: &mut RecoveredBrokerState,
 ) -> Result<MetadataLog, BootError> {
     let dir: Arc<Path> = Arc::from(settings.metadata_dir());
@@ -522,15 +522,15 @@ async fn open_metadata_log<E: Env>(
         reserve_after_metadata_log(env, settings, &new_epoch.image, &mut recovered.active).await?;
     let mut log =
         Partition::new(METADATA_PARTITION, topic, Arc::clone(&dir), config, epoch, *recovered);
-    log.reserve_space(METADATA_RESERVED_BYTES);
+    log.reserve_space(METADATA_RESERVED_BYTES.get());
     // The start must not wait for space, and the next recovery finds the epoch in its batches.
     drop(write_file(env, &dir.join(epochs::FILE_NAME), log.epochs.to_text().into()).await);
     let snapshots = SnapshotSchedule::new(settings.metadata_snapshots, &loaded);
     Ok((log, new_epoch, snapshots, is_disk_full))
 }
 
-async fn recover_metadata_log<E: Env>(
-    storage: &Storage<E>,
+async fn recover_metadata_log(
+    storage: &Storage,
     open: Open,
 ) -> Result<Box<RecoveredLog>, BootError> {
     let result: RefCell<Option<Result<Box<RecoveredLog>, StorageError>>> = RefCell::default();
@@ -546,7 +546,7 @@ async fn recover_metadata_log<E: Env>(
     }
 }
 
-async fn read_quorum_state<E: Env>(env: &E, dir: &Path) -> Result<Option<QuorumState>, BootError> {
+async fn read_quorum_state(env: &Env, dir: &Path) -> Result<Option<QuorumState>, BootError> {
     let path = dir.join(QUORUM_STATE);
     let malformed = |reason: String| BootError::Malformed { path: path.clone(), reason };
     match env.read_file(&path, QUORUM_STATE_BYTES_MAX).await {
@@ -556,23 +556,19 @@ async fn read_quorum_state<E: Env>(env: &E, dir: &Path) -> Result<Option<QuorumS
     }
 }
 
-pub(super) async fn write_file<E: Env>(
-    env: &E,
-    path: &Path,
-    bytes: Bytes,
-) -> Result<(), BootError> {
+pub(super) async fn write_file(env: &Env, path: &Path, bytes: Bytes) -> Result<(), BootError> {
     env.write_file_atomically(path, bytes)
         .await
         .map_err(|source| BootError::Io { path: path.to_owned(), source })
 }
 
 /// Registers the broker with the embedded controller. The resulting metadata image makes the shards open their partitions.
-fn register_broker<E: Env>(
-    env: &E,
+fn register_broker(
+    env: &Env,
     settings: &EngineSettings,
-    client: &ShardClient<E>,
+    client: &ShardClient,
     moved: BTreeMap<TopicPartition, Uuid>,
-) -> impl Future<Output = Result<(), BootError>> + use<E> {
+) -> impl Future<Output = Result<(), BootError>> + use<> {
     let mut random = || u128::from(env.random()) << 64 | u128::from(env.random());
     let registration = BrokerRegistration {
         broker_id: settings.node_id,

@@ -6,31 +6,33 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use millrace_base::inject_fault;
+use millrace_formats::types::{LogId, TopicPartition};
+use millrace_io::Env;
+use millrace_metadata::MetadataImage;
+
 use super::partition_dirs::{read_partition_metadata, read_topic_id};
 use super::recovery::RecoveredBrokerState;
 use super::start::create_storage;
 use super::unfinished_moves::{find_directories, remove_dir, rename};
 use super::{BootError, EngineSettings};
-use crate::io::Env;
 use crate::log::file_names::{DirectoryKind, PartitionDirectoryName};
 use crate::log::quarantine_note::{QUARANTINE_NOTE, QuarantineNote};
-use crate::metadata::MetadataImage;
 use crate::shard::RecoveredState;
 use crate::storage::write::quarantine::{quarantined_path, report_quarantine};
-use crate::types::{LogId, TopicPartition};
 
 const REASON: &str =
     "the metadata lacked the replica at a start, but the broker saw no record of its deletion";
 
 /// What a start knows about the directories that it finds.
-pub(super) struct Strays<'a, E: Env> {
-    pub(super) env: &'a E,
+pub(super) struct Strays<'a> {
+    pub(super) env: &'a Env,
     pub(super) settings: &'a EngineSettings,
     pub(super) image: &'a MetadataImage,
     pub(super) broker: &'a RecoveredBrokerState,
 }
 
-impl<E: Env> Strays<'_, E> {
+impl Strays<'_> {
     /// Deletes or quarantines a directory, so that a new topic can use its name.
     pub(super) async fn dispose(
         &self,

@@ -3,20 +3,21 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use millrace_formats::types::{TopicPartition, Uuid};
+use millrace_io::Env;
+use millrace_metadata::MetadataImage;
+use millrace_metadata::placement::LogDirs;
+
 use super::partition_dirs::read_topic_id;
 use super::strays::Strays;
 use super::{BootError, EngineSettings};
-use crate::io::Env;
 use crate::log::file_names::{
     DirectoryKind, PartitionDirectoryName, directory_name, renamed_directory_name,
 };
-use crate::metadata::MetadataImage;
-use crate::metadata::placement::LogDirs;
 use crate::partition::epochs;
 use crate::rpc::ShardClient;
 use crate::shard::log_dir_moves::MovePartition;
 use crate::storage::is_full;
-use crate::types::{TopicPartition, Uuid};
 
 /// Completes the moves whose commit point is in the metadata log: the partition's previous log directory accepted no records after
 /// the copy was complete. Also uses a complete copy if the partition is nowhere else, because a power failure can undo the commit
@@ -24,9 +25,7 @@ use crate::types::{TopicPartition, Uuid};
 ///
 /// # Errors
 /// If a log directory cannot be read or changed.
-pub(super) async fn complete_moves<E: Env>(
-    strays: &Strays<'_, E>,
-) -> Result<Vec<MovePartition>, BootError> {
+pub(super) async fn complete_moves(strays: &Strays<'_>) -> Result<Vec<MovePartition>, BootError> {
     let Strays { env, settings, image, broker } = *strays;
     let log_dirs = &broker.identity.log_dirs;
     let mut unfinished = Vec::new();
@@ -82,8 +81,8 @@ pub(super) async fn complete_moves<E: Env>(
 }
 
 /// Gives up a copy whose original was not found. A complete one may have the last records of its partition.
-async fn discard_copy<E: Env>(
-    strays: &Strays<'_, E>,
+async fn discard_copy(
+    strays: &Strays<'_>,
     copy: &Path,
     name: &PartitionDirectoryName,
 ) -> Result<(), BootError> {
@@ -94,15 +93,15 @@ async fn discard_copy<E: Env>(
 }
 
 /// Whether a copy has the file that is written last.
-async fn is_complete<E: Env>(env: &E, copy: &Path) -> Result<bool, BootError> {
+async fn is_complete(env: &Env, copy: &Path) -> Result<bool, BootError> {
     let entries = env.list_dir(copy).await;
     let entries = entries.map_err(|source| BootError::Io { path: copy.to_owned(), source })?;
     Ok(entries.iter().any(|entry| entry.name == epochs::FILE_NAME))
 }
 
 /// The directories of a partition, with the indexes of their log directories.
-pub(super) async fn find_directories<E: Env>(
-    env: &E,
+pub(super) async fn find_directories(
+    env: &Env,
     settings: &EngineSettings,
     log_dirs: &LogDirs,
     (image, at): (&MetadataImage, TopicPartition),
@@ -120,8 +119,8 @@ pub(super) async fn find_directories<E: Env>(
 }
 
 /// Removes a directory whose records are not needed.
-pub(super) async fn remove_dir<E: Env>(
-    env: &E,
+pub(super) async fn remove_dir(
+    env: &Env,
     path: &Path,
     name: &PartitionDirectoryName,
 ) -> Result<(), BootError> {
@@ -148,14 +147,14 @@ pub(super) async fn remove_dir<E: Env>(
     Ok(())
 }
 
-pub(super) async fn rename<E: Env>(env: &E, from: &Path, to: &Path) -> Result<(), BootError> {
+pub(super) async fn rename(env: &Env, from: &Path, to: &Path) -> Result<(), BootError> {
     let failed = |source| BootError::Io { path: from.to_owned(), source };
     env.rename(from, to).await.map_err(failed)?;
     env.sync_dir(to.parent().unwrap_or(to)).await.map_err(failed)
 }
 
 /// Starts moves again. They wait until their partitions are open.
-pub(super) async fn restart_moves<E: Env>(client: &ShardClient<E>, unfinished: Vec<MovePartition>) {
+pub(super) async fn restart_moves(client: &ShardClient, unfinished: Vec<MovePartition>) {
     for call in unfinished {
         let partition = call.partition;
         if let Err(error) = client.call(client.owner(partition), call).await {

@@ -6,12 +6,15 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
+use millrace_base::inject_fault;
+use millrace_formats::types::Uuid;
+use millrace_io::Env;
+
 use super::old_wal::{WalFileFound, find_wal_files};
 use super::recovery::{LogDirContents, META_PROPERTIES, read_small};
 use super::reserved_space::{release_reserved_space, reserve_for_start};
 use super::start::write_file;
 use super::{BootError, EngineSettings};
-use crate::io::Env;
 use crate::log::clean_shutdown::CLEAN_SHUTDOWN;
 use crate::log::meta_properties::MetaProperties;
 use crate::log::wal_identity::{WAL_IDENTITY, WalIdentity, WalLink, WalMismatch, check_progress};
@@ -19,11 +22,10 @@ use crate::shard::RecoveredState;
 use crate::shard::event::CheckpointFile;
 use crate::storage::write::checkpoint_files::read_offsets;
 use crate::storage::write::data_progress::is_log_dir_behind;
-use crate::types::Uuid;
 
 /// Checks the WAL directory of a log directory, and changes nothing. Returns the link and the WAL files if the two stay linked.
-pub(super) async fn read_wal_dir<E: Env>(
-    env: &E,
+pub(super) async fn read_wal_dir(
+    env: &Env,
     settings: &EngineSettings,
     directory: &LogDirContents,
 ) -> Result<Option<(WalLink, Vec<WalFileFound>)>, BootError> {
@@ -77,8 +79,8 @@ pub(super) async fn read_wal_dir<E: Env>(
 
 /// Gives a log directory with this `meta.properties` and its WAL directory, if it has one, a new WAL id. After a crash at any step, they
 /// still match.
-pub(super) async fn renew_link<E: Env>(
-    env: &E,
+pub(super) async fn renew_link(
+    env: &Env,
     settings: &EngineSettings,
     index: usize,
     meta: &mut MetaProperties,
@@ -103,8 +105,8 @@ pub(super) async fn renew_link<E: Env>(
 
 /// Links the log directories that have no link yet, and tells the shards their WAL ids. This is the last step before the shards start,
 /// so that Apache Kafka can still use directories whose metadata the broker has refused.
-pub(super) async fn link_wal_dirs<E: Env>(
-    env: &E,
+pub(super) async fn link_wal_dirs(
+    env: &Env,
     settings: &EngineSettings,
     metas: &mut [(usize, MetaProperties)],
     shards: &mut [RecoveredState],

@@ -2,18 +2,19 @@
 
 use std::collections::BTreeMap;
 
+use millrace_base::limits::DECOMPRESSED_BYTES_MAX;
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::record::batches::RecordBatch;
+use millrace_formats::record::compression::DecompressError;
+use millrace_formats::record::control::EndTransactionMarker;
+use millrace_formats::record::recompress::RecompressError;
+use millrace_formats::record::records::{Record, RecordError};
+use millrace_formats::record::retain::{narrow_to_records, write_empty, write_retained};
+use millrace_formats::types::{Offset, ProducerId, TimestampMs};
+
 use super::LastRecord;
 use super::offset_map::OffsetMap;
 use super::transactions::Transactions;
-use crate::limits::DECOMPRESSED_BYTES_MAX;
-use crate::record::batch::BatchHeader;
-use crate::record::batches::RecordBatch;
-use crate::record::compression::DecompressError;
-use crate::record::control::EndTransactionMarker;
-use crate::record::recompress::RecompressError;
-use crate::record::records::{Record, RecordError};
-use crate::record::retain::{narrow_to_records, write_empty, write_retained};
-use crate::types::{Offset, ProducerId, TimestampMs};
 
 /// The size of the largest segment that Kafka can open.
 const SEGMENT_BYTES_MAX: i64 = i32::MAX as i64;

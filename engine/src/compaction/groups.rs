@@ -42,8 +42,9 @@ pub fn group_segments(
 
 #[cfg(test)]
 mod tests {
+    use millrace_formats::types::Offset;
+
     use super::*;
-    use crate::types::Offset;
 
     const RULES: IndexRules = IndexRules { interval_bytes: 100, file_bytes_max: 1_200 };
 

@@ -7,13 +7,12 @@
 pub mod filter;
 pub mod groups;
 pub mod offset_map;
-pub mod settings;
 pub mod transactions;
 
 #[cfg(test)]
 mod tests;
 
-use crate::types::{Offset, ProducerEpoch};
+use millrace_formats::types::{Offset, ProducerEpoch};
 
 /// The last record of an idempotent producer. The batch that contains it is kept, even without records, because it has the
 /// producer's last sequence number.

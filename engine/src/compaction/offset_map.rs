@@ -2,7 +2,7 @@
 
 use std::hash::{DefaultHasher, Hasher};
 
-use crate::types::Offset;
+use millrace_formats::types::Offset;
 
 /// Size of an entry. It is the same as in Apache Kafka, so that maps of the same size hold the same number of keys.
 pub const ENTRY_BYTES: usize = 24;

@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::record::batches::RecordBatches;
+use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
+use millrace_formats::record::compression::CompressionType;
+use millrace_formats::record::control::{EndTransactionMarker, end_transaction_batch};
+use millrace_formats::record::recompress::recompress;
+use millrace_formats::types::{Offset, ProducerId};
 
 use super::LastRecord;
 use super::filter::{KeyCollector, RecordFilter, RetentionRules};
 use super::offset_map::OffsetMap;
 use super::transactions::{AbortedTransaction, Transactions};
-use crate::record::batch::BatchHeader;
-use crate::record::batches::RecordBatches;
-use crate::record::builder::{BatchBuilder, BatchOptions};
-use crate::record::compression::CompressionType;
-use crate::record::control::{EndTransactionMarker, end_transaction_batch};
-use crate::record::recompress::recompress;
-use crate::types::{Offset, ProducerId};
 
 const RETENTION_MS: i64 = 1_000;
 
@@ -79,7 +79,7 @@ impl Log {
         let mut found = Vec::new();
         for bytes in &self.batches {
             let (head, records) = bytes.split_first_chunk().unwrap();
-            let crc = crate::record::batch::checksum(head, records);
+            let crc = millrace_formats::record::batch::checksum(head, records);
             assert_eq!(BatchHeader::parse(bytes).unwrap().crc, crc);
             for batch in RecordBatches::new(bytes) {
                 let batch = batch.unwrap();

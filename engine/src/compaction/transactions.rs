@@ -3,9 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::types::{Offset, ProducerId};
+
 pub use crate::log::transaction_index::AbortedTransaction;
-use crate::record::batch::BatchHeader;
-use crate::types::{Offset, ProducerId};
 
 #[derive(Debug)]
 struct OpenAbortedTransaction {

@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use crate::record::batch::BatchHeader;
-use crate::types::{LeaderEpoch, Offset};
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::types::{LeaderEpoch, Offset};
 
 /// Records of a segment that are lost until somebody restores them.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::types::{Offset, Uuid};
+use millrace_formats::types::{Offset, Uuid};
 
 /// Longest topic name, in bytes.
 pub const TOPIC_NAME_BYTES_MAX: usize = 249;

@@ -13,8 +13,8 @@
 
 use std::sync::Arc;
 
-use crate::record::batch::BatchHeader;
-use crate::types::{Offset, TimestampMs};
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::types::{Offset, TimestampMs};
 
 /// Bytes of an offset index entry.
 pub const OFFSET_ENTRY_BYTES: usize = 8;

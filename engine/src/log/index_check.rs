@@ -1,9 +1,10 @@
 //! Compares the index files of a segment with its batches, while these are read.
 
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::types::{Offset, TimestampMs};
+
 use super::index::{OffsetIndex, TimeIndex};
 use super::scan::ScannedBatch;
-use crate::record::batch::BatchHeader;
-use crate::types::{Offset, TimestampMs};
 
 /// Whether an entry of the offset index with this offset names the batch. Kafka before 2.0 wrote its first offset instead of
 /// its last one.

@@ -2,10 +2,11 @@
 
 use std::fmt::Write;
 
+use millrace_formats::text::properties;
+use millrace_formats::types::{NodeId, Uuid};
+
 use super::text_file::TextFileError;
 use super::wal_identity::WalLink;
-use crate::text::properties;
-use crate::types::{NodeId, Uuid};
 
 /// Name of the file, in each log directory.
 pub const META_PROPERTIES: &str = "meta.properties";

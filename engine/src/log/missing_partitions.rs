@@ -5,11 +5,12 @@
 
 use std::fmt::Write;
 
+use millrace_formats::types::{LogId, Offset, TopicPartition};
+
 use super::file_names::{DirectoryKind, PartitionDirectoryName, directory_name};
 use super::text_file::{
     TextFileError, format_header, parse_entry_lines, verify_checksum, with_checksum,
 };
-use crate::types::{LogId, Offset, TopicPartition};
 
 /// Name of the file, in each log directory with missing partitions.
 pub const MISSING_PARTITIONS: &str = "millrace-missing-partitions";
@@ -72,8 +73,9 @@ fn parse_line(line: &str) -> Option<MissingPartition> {
 
 #[cfg(test)]
 mod tests {
+    use millrace_formats::types::Uuid;
+
     use super::*;
-    use crate::types::Uuid;
 
     #[test]
     fn the_file_is_read_as_it_was_written_or_not_at_all() {

@@ -7,8 +7,9 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
+use millrace_formats::types::{LogId, Offset, TopicPartition};
+
 use super::text_file::{TextFileError, format_header, parse_entry_lines};
-use crate::types::{LogId, Offset, TopicPartition};
 
 /// Kafka's file of recovery points: offsets below which a partition is flushed. In each log directory.
 pub const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
@@ -107,9 +108,10 @@ pub fn merge_offsets(known: &mut LogOffsets, more: LogOffsets) {
 
 #[cfg(test)]
 mod tests {
+    use millrace_formats::types::Uuid;
+
     use super::*;
     use crate::log::text_file::{verify_checksum, with_checksum};
-    use crate::types::Uuid;
 
     #[test]
     fn offsets_have_the_format_of_kafka() {

@@ -7,10 +7,11 @@
 
 use std::collections::BTreeSet;
 
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::types::Offset;
+
 use super::offset_checkpoint::parse_offsets;
 use super::partition_metadata::PartitionMetadata;
-use crate::record::batch::BatchHeader;
-use crate::types::Offset;
 
 /// Whether a batch that begins after the `expected` offset must have a corrupt offset, because the next batch begins at `following`.
 /// If that leaves no room for the batch, the offset of the next one is the corrupt one.

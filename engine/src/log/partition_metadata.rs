@@ -8,9 +8,10 @@
 use std::fmt::Write;
 use std::str::FromStr;
 
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::types::{Generation, Offset, Uuid};
+
 use super::text_file::TextFileError;
-use crate::record::batch::BatchHeader;
-use crate::types::{Generation, Offset, Uuid};
 
 /// Name of the file, in the directory of each partition.
 pub const PARTITION_METADATA: &str = "partition.metadata";

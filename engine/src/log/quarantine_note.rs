@@ -1,8 +1,9 @@
 //! The file in a quarantined directory that says what it is. It is written last, so a directory that has it also has the records
 //! that were only in the write-ahead log.
 
+use millrace_formats::types::Offset;
+
 use super::file_names::{DirectoryKind, PartitionDirectoryName};
-use crate::types::Offset;
 
 /// Name of the file.
 pub const QUARANTINE_NOTE: &str = "millrace-quarantine";

@@ -5,13 +5,14 @@
 
 use std::fmt;
 
-use crate::record::batch::{BatchHeader, HeaderError};
-use crate::record::compression::CompressionType;
-use crate::record::layout::{
+use millrace_base::inject_fault;
+use millrace_formats::record::batch::{BatchHeader, HeaderError};
+use millrace_formats::record::compression::CompressionType;
+use millrace_formats::record::layout::{
     BATCH_LENGTH, HEADER_BYTES, MAGIC, MAGIC_AT, PREFIX_BYTES, UP_TO_MAGIC_BYTES,
 };
-use crate::record::legacy::{self, MESSAGE_BYTES_MIN};
-use crate::types::Offset;
+use millrace_formats::record::legacy::{self, MESSAGE_BYTES_MIN};
+use millrace_formats::types::Offset;
 
 /// What a scan expects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

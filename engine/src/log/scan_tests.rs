@@ -1,10 +1,10 @@
 //! Segments with every kind of end, fed in chunks of every size.
 
+use millrace_formats::record::batch;
+use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
 use proptest::prelude::*;
 
 use super::*;
-use crate::record::batch;
-use crate::record::builder::{BatchBuilder, BatchOptions};
 
 const MAX: usize = 64 * 1024;
 

@@ -2,11 +2,12 @@
 
 use std::ops::Range;
 
+use millrace_base::limits::CACHED_WRITE_BYTES;
+use millrace_formats::types::{Offset, TimestampMs};
+
 use super::index::{IndexRules, OffsetIndex, SegmentIndex};
 use super::tail::{BatchPosition, Tail};
 use super::transaction_index::AbortedTransaction;
-use crate::limits::CACHED_WRITE_BYTES;
-use crate::types::{Offset, TimestampMs};
 
 /// A segment to which nothing is appended any more; its files are complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -207,15 +208,15 @@ impl OpenSegment {
     /// Bytes at the end that have not been offered to the read cache yet.
     #[must_use]
     pub fn uncached_bytes(&self) -> u64 {
-        self.unwritten_bytes() + self.written % CACHED_WRITE_BYTES
+        self.unwritten_bytes() + self.written % CACHED_WRITE_BYTES.get()
     }
 
     /// The ranges for the read cache that the last `gained` bytes of the file have completed, as far as they are in memory, and their
     /// position.
     #[must_use]
     pub fn newly_cacheable(&self, gained: u64) -> Option<(u64, Vec<bytes::Bytes>)> {
-        let range_of = |position: u64| position - position % CACHED_WRITE_BYTES;
-        let in_memory = self.tail.memory_start().next_multiple_of(CACHED_WRITE_BYTES);
+        let range_of = |position: u64| position - position % CACHED_WRITE_BYTES.get();
+        let in_memory = self.tail.memory_start().next_multiple_of(CACHED_WRITE_BYTES.get());
         let (from, to) = (range_of(self.written - gained).max(in_memory), range_of(self.written));
         (from < to).then(|| (from, self.tail.slices(from, to)))
     }

@@ -8,12 +8,11 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-
-use crate::limits::{CHUNK_BYTES, REUSED_CHECKSUM_BYTES_MIN};
-use crate::memory::{AlignedSlice, Chunk, Pool, align_down};
-use crate::record::crc;
-use crate::record::layout::{ATTRIBUTES, CRC, MAGIC, MAGIC_AT};
-use crate::types::{Offset, TimestampMs};
+use millrace_base::limits::{CHUNK_BYTES, REUSED_CHECKSUM_BYTES_MIN};
+use millrace_formats::record::crc;
+use millrace_formats::record::layout::{ATTRIBUTES, CRC, MAGIC, MAGIC_AT};
+use millrace_formats::types::{Offset, TimestampMs};
+use millrace_io::memory::{AlignedSlice, Chunk, Pool, align_down};
 
 /// Position of a batch of the tail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,7 +75,7 @@ impl Tail {
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         let last = self.chunks.back().map_or(0, |last| last.len() + last.remaining_bytes());
-        self.chunks.len().saturating_sub(1) * CHUNK_BYTES + last
+        self.chunks.len().saturating_sub(1) * CHUNK_BYTES.get() + last
     }
 
     /// Position of the first appended byte in memory, which may be within a batch.
@@ -107,7 +106,7 @@ impl Tail {
             self.partial_block = Bytes::new();
             self.chunks_start = align_down(self.end);
             self.chunks.push_back(chunk);
-        } else if self.memory_bytes() < CHUNK_BYTES
+        } else if self.memory_bytes() < CHUNK_BYTES.get()
             && let Some(small) = self.chunks.back_mut()
             && small.remaining_bytes() < bytes
         {
@@ -218,7 +217,7 @@ impl Tail {
     fn append_batch_checksum(&self, crc: u32, from: u64, to: u64) -> u32 {
         let len = index(to - from);
         let mut head = [0; ATTRIBUTES];
-        if len >= REUSED_CHECKSUM_BYTES_MIN {
+        if len >= REUSED_CHECKSUM_BYTES_MIN.get() {
             self.copy_to(from, from + ATTRIBUTES as u64, &mut head);
         }
         // Small batches are read, and so are messages of older formats, which have another kind of checksum.
@@ -240,11 +239,11 @@ impl Tail {
         assert!(from <= to);
         assert!(to <= self.end);
         assert!(from == to || from >= self.chunks_start, "the range is in memory");
-        let first = (from - self.chunks_start.min(from)) / CHUNK_BYTES as u64;
+        let first = (from - self.chunks_start.min(from)) / CHUNK_BYTES.get() as u64;
         self.chunks.iter().enumerate().skip(index(first)).map_while(move |(i, chunk)| {
-            let start = self.chunks_start + (i * CHUNK_BYTES) as u64;
+            let start = self.chunks_start + (i * CHUNK_BYTES.get()) as u64;
             let begin = from.max(start) - start;
-            let end = to.min(start + CHUNK_BYTES as u64).checked_sub(start)?;
+            let end = to.min(start + CHUNK_BYTES.get() as u64).checked_sub(start)?;
             (begin < end).then(|| (chunk, index(begin)..index(end)))
         })
     }
@@ -259,15 +258,15 @@ impl Tail {
         assert!(to <= self.end);
         assert!(from >= self.chunks_start, "the range is in memory");
         let chunks_start = self.chunks_start;
-        let first = index((from - chunks_start) / CHUNK_BYTES as u64);
+        let first = index((from - chunks_start) / CHUNK_BYTES.get() as u64);
         let mut pieces = Vec::new();
         for (i, chunk) in self.chunks.iter().enumerate().skip(first) {
-            let start = chunks_start + (i * CHUNK_BYTES) as u64;
+            let start = chunks_start + (i * CHUNK_BYTES.get()) as u64;
             if start >= to {
                 break;
             }
             let begin = index(from.max(start) - start);
-            let end = index(to.min(start + CHUNK_BYTES as u64) - start);
+            let end = index(to.min(start + CHUNK_BYTES.get() as u64) - start);
             pieces.extend(chunk.aligned_slices(begin..end));
         }
         (align_down(from), pieces)
@@ -277,10 +276,10 @@ impl Tail {
     /// number of bytes released.
     pub fn release_before(&mut self, position: u64) -> usize {
         let mut released = 0;
-        while self.chunks.len() > 1 && self.chunks_start + CHUNK_BYTES as u64 <= position {
+        while self.chunks.len() > 1 && self.chunks_start + CHUNK_BYTES.get() as u64 <= position {
             self.chunks.pop_front();
-            self.chunks_start += CHUNK_BYTES as u64;
-            released += CHUNK_BYTES;
+            self.chunks_start += CHUNK_BYTES.get() as u64;
+            released += CHUNK_BYTES.get();
         }
         while self.batches.front().is_some_and(|batch| batch.position < self.chunks_start) {
             self.batches.pop_front();
@@ -310,9 +309,10 @@ fn index(position: u64) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use millrace_base::limits::BLOCK_BYTES;
+    use millrace_formats::record::layout::HEADER_BYTES;
+
     use super::*;
-    use crate::limits::BLOCK_BYTES;
-    use crate::record::layout::HEADER_BYTES;
 
     fn bytes_at(from: u64, len: usize) -> Vec<u8> {
         (from..from + len as u64).map(|i| (i % 251) as u8).collect()
@@ -377,8 +377,14 @@ mod tests {
     fn checksums_are_those_of_the_bytes() {
         let pool = Pool::new(1 << 22);
         let mut tail = Tail::new(4196, Bytes::from(bytes_at(4096, 100)));
-        let sizes =
-            [61, REUSED_CHECKSUM_BYTES_MIN, 100, 200_000, REUSED_CHECKSUM_BYTES_MIN - 1, 70_001];
+        let sizes = [
+            61,
+            REUSED_CHECKSUM_BYTES_MIN.get(),
+            100,
+            200_000,
+            REUSED_CHECKSUM_BYTES_MIN.get() - 1,
+            70_001,
+        ];
         let mut positions = Vec::new();
         for (size, i) in sizes.into_iter().zip(0..) {
             let position = tail.end();
@@ -406,7 +412,7 @@ mod tests {
             let position = tail.end();
             tail.append(&pool, batch_at(i as i64, position), &[&bytes_at(position, 40_000)]);
         }
-        assert_eq!(tail.release_before(70_000), CHUNK_BYTES);
+        assert_eq!(tail.release_before(70_000), CHUNK_BYTES.get());
         assert_eq!(tail.start(), 80_000);
         assert_eq!(collect(&tail.slices(80_000, 200_000)), bytes_at(80_000, 120_000));
         tail.release_all();

@@ -7,7 +7,7 @@
 
 use std::ops::Range;
 
-use crate::types::{Offset, ProducerId};
+use millrace_formats::types::{Offset, ProducerId};
 
 /// Size of an entry.
 pub const TRANSACTION_ENTRY_BYTES: usize = 34;

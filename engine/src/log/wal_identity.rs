@@ -6,11 +6,12 @@
 
 use std::path::{Path, PathBuf};
 
+use millrace_formats::text::properties;
+use millrace_formats::types::{LogId, ShardId, TopicPartition, Uuid};
+
 use super::meta_properties::MetaProperties;
 use super::offset_checkpoint::LogOffsets;
 use super::text_file::TextFileError;
-use crate::text::properties;
-use crate::types::{LogId, ShardId, TopicPartition, Uuid};
 
 /// Name of the file in each WAL directory.
 pub const WAL_IDENTITY: &str = "millrace-wal.properties";

@@ -2,8 +2,9 @@
 
 use std::collections::VecDeque;
 
+use millrace_formats::types::Offset;
+
 use super::offsets::LogOffsets;
-use crate::types::Offset;
 
 /// Appends of one partition that have not been acknowledged.
 #[derive(Debug)]

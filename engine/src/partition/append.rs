@@ -3,28 +3,29 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use millrace_base::inject_fault;
+use millrace_base::limits::{
+    ABORTED_TRANSACTIONS_MAX, BATCH_BYTES_MAX, DECOMPRESSED_BYTES_MAX, INDEX_INTERVAL_BYTES_MIN,
+};
+use millrace_formats::record::batch::{BatchHeader, stamp_leader, stamp_timestamps};
+use millrace_formats::record::compression::CompressionType;
+use millrace_formats::record::control::EndTransactionMarker;
+use millrace_formats::record::convert::Compression;
+use millrace_formats::record::layout::HEADER_BYTES;
+use millrace_formats::record::validate::{
+    BatchValidationError, ProduceRules, ValidatedBatch, validate_produce,
+};
+pub use millrace_formats::types::Clock;
+use millrace_formats::types::{Offset, TimestampMs};
+use millrace_io::memory::Pool;
+use millrace_metadata::topic_config::{TopicCompression, TopicConfig};
 
 use super::Partition;
 use super::producer_snapshot;
 use super::producers::{Origin, ProducerError, SequenceCheck};
-use crate::limits::{
-    ABORTED_TRANSACTIONS_MAX, BATCH_BYTES_MAX, DECOMPRESSED_BYTES_MAX, INDEX_INTERVAL_BYTES_MIN,
-};
 use crate::log::index::IndexRules;
 use crate::log::segment::OpenSegment;
 use crate::log::tail::BatchPosition;
-use crate::memory::Pool;
-use crate::record::batch::{BatchHeader, stamp_leader, stamp_timestamps};
-use crate::record::compression::CompressionType;
-use crate::record::control::EndTransactionMarker;
-use crate::record::convert::Compression;
-use crate::record::layout::HEADER_BYTES;
-use crate::record::validate::{
-    BatchValidationError, ProduceRules, ValidatedBatch, validate_produce,
-};
-use crate::topic_config::{TopicCompression, TopicConfig};
-pub use crate::types::Clock;
-use crate::types::{Offset, TimestampMs};
 
 /// The reason why a batch was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -296,15 +297,16 @@ pub fn index_rules(config: &TopicConfig) -> IndexRules {
         // Disk reads are large, so a denser index would cost memory without saving reads.
         interval_bytes: u32::try_from(config.index_interval_bytes)
             .unwrap_or_default()
-            .max(INDEX_INTERVAL_BYTES_MIN),
+            .max(INDEX_INTERVAL_BYTES_MIN.get()),
         file_bytes_max: u32::try_from(config.segment_index_bytes).unwrap_or_default(),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use millrace_metadata::topic_config::TopicConfig;
+
     use crate::partition::test_partition::{append, partition};
-    use crate::topic_config::TopicConfig;
 
     #[test]
     fn segments_roll_by_timestamps_or_else_by_their_age() {

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use millrace_formats::types::{Offset, ProducerId, TimestampMs};
+
 use super::Partition;
 use crate::compaction::LastRecord;
 use crate::log::segment::SealedSegment;
-use crate::types::{Offset, ProducerId, TimestampMs};
 
 /// The part of a log that was cleaned, and the part that can be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -103,10 +104,11 @@ mod tests {
     use std::path::Path;
     use std::sync::Arc;
 
+    use millrace_formats::types::{TopicPartition, Uuid};
+    use millrace_metadata::topic_config::TopicConfig;
+
     use super::*;
     use crate::partition::RecoveredLog;
-    use crate::topic_config::TopicConfig;
-    use crate::types::{TopicPartition, Uuid};
 
     const HOUR_MS: i64 = 3_600_000;
 

@@ -1,14 +1,15 @@
 //! The writes that commits and flushes need for one partition, and how they change it when they complete.
 
-use super::Partition;
-use super::producer_snapshot;
-use crate::limits::{
+use millrace_base::limits::{
     ALLOCATE_STEP_MAX, ALLOCATE_STEP_MIN, DIRECT_APPEND_BYTES_MAX, WAL_ENTRY_BYTES_MAX,
 };
+use millrace_formats::types::Offset;
+use millrace_io::memory::{AlignedSlice, align_up};
+
+use super::Partition;
+use super::producer_snapshot;
 use crate::log::segment::OpenSegment;
 use crate::log::transaction_index::AbortedTransaction;
-use crate::memory::{AlignedSlice, align_up};
-use crate::types::Offset;
 
 /// A write to a segment file.
 #[derive(Debug)]
@@ -90,7 +91,7 @@ impl OpenSegment {
         let (position, slices) = self.tail.aligned_slices(self.written, end);
         let needed = align_up(end);
         let allocate = (needed + reserved_bytes / 2 > self.allocated_bytes).then(|| {
-            let step = end.clamp(ALLOCATE_STEP_MIN, ALLOCATE_STEP_MAX).max(reserved_bytes);
+            let step = end.clamp(ALLOCATE_STEP_MIN.get(), ALLOCATE_STEP_MAX).max(reserved_bytes);
             needed.max((end + step).min(align_up(segment_bytes_max)))
         });
         self.allocated_bytes = allocate.unwrap_or(self.allocated_bytes);
@@ -105,7 +106,7 @@ impl<W> Partition<W> {
     pub fn plan_commit(&mut self, can_join: bool, direct_bytes: u64) -> CommitPlan {
         let bytes = self.unscheduled_bytes();
         let is_rolling = self.open.len() > 1 && self.has_unscheduled_closing();
-        let is_separate = bytes + self.scheduled_bytes() >= DIRECT_APPEND_BYTES_MAX;
+        let is_separate = bytes + self.scheduled_bytes() >= DIRECT_APPEND_BYTES_MAX.get();
         let is_direct = bytes >= direct_bytes && (can_join || is_separate);
         let needs_segments = is_rolling || self.has_unlogged_records();
         if (is_direct || needs_segments) && self.can_write() {
@@ -113,7 +114,11 @@ impl<W> Partition<W> {
         }
         // Records that follow a running write to the segment must not become durable before it, or recovery would
         // find a gap.
-        if needs_segments || self.is_committing || !can_join || bytes > WAL_ENTRY_BYTES_MAX / 2 {
+        if needs_segments
+            || self.is_committing
+            || !can_join
+            || bytes > WAL_ENTRY_BYTES_MAX.get() / 2
+        {
             return CommitPlan::Later;
         }
         let active = self.active_mut();

@@ -2,8 +2,9 @@
 
 use std::fmt::Write;
 
+use millrace_formats::types::{LeaderEpoch, Offset};
+
 use crate::log::text_file::{TextFileError, format_header, parse_entry_lines};
-use crate::types::{LeaderEpoch, Offset};
 
 /// Name of the file in the directory of the partition.
 pub const FILE_NAME: &str = "leader-epoch-checkpoint";

@@ -1,9 +1,10 @@
 //! Estimates when a record was written. The lag of consumers in seconds is measured with it, so it must not read from disk.
 
+use millrace_formats::types::{Offset, TimestampMs};
+
 use super::Partition;
 use crate::log::index::TimestampOffset;
 use crate::log::segment::OpenSegment;
-use crate::types::{Offset, TimestampMs};
 
 impl<W> Partition<W> {
     /// The approximate timestamp of the record at `offset`, or `None` if it is unknown.

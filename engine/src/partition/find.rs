@@ -1,13 +1,14 @@
 //! Finds records for readers, either in memory or as a plan to read them from segment files.
 
 use bytes::Bytes;
+use millrace_base::inject_fault;
+use millrace_formats::types::{LeaderEpoch, Offset, TimestampMs};
 
 use super::Partition;
 use super::epochs::EpochEnd;
 use super::reading::{Isolation, OffsetAndTimestamp, OffsetSpec, ReadError};
 use crate::log::index::OffsetPosition;
 use crate::log::segment::OpenSegment;
-use crate::types::{LeaderEpoch, Offset, TimestampMs};
 
 /// Where the records are.
 #[derive(Debug)]

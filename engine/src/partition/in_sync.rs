@@ -4,7 +4,8 @@
 //! controller's decision, the old and the new set may both be valid. Every replica in one of them holds the high watermark,
 //! because any of them could be elected.
 
-use crate::types::{Nanos, NodeId, Offset};
+use millrace_base::inject_fault;
+use millrace_formats::types::{Nanos, NodeId, Offset};
 
 /// The followers of a leader.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -35,16 +35,16 @@ use std::sync::Arc;
 use acks::PendingAcks;
 pub use append::{Admitted, AppendError};
 use epochs::LeaderEpochs;
+use millrace_base::limits::UNREAD_MS;
+use millrace_formats::types::{Generation, LeaderEpoch, LogId, Nanos, Offset, TopicPartition};
+use millrace_metadata::topic_config::TopicConfig;
 use offsets::LogOffsets;
 use producers::ProducerStates;
 use role::Role;
 use sealed::SealedSegments;
 use tier::Tier;
 
-use crate::limits::UNREAD_MS;
 use crate::log::segment::{OpenSegment, SealedSegment};
-use crate::topic_config::TopicConfig;
-use crate::types::{Generation, LeaderEpoch, LogId, Nanos, Offset, TopicPartition};
 
 /// A log after recovery.
 #[derive(Debug)]

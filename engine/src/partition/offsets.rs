@@ -1,6 +1,6 @@
 //! The offsets of one partition, and the order among them that always holds.
 
-use crate::types::Offset;
+use millrace_formats::types::Offset;
 
 /// Log start ≤ last stable offset ≤ high watermark ≤ durable end ≤ log end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -12,12 +12,13 @@ mod snapshot_entries;
 use std::collections::BTreeMap;
 
 pub use first_batch::TransactionalWrite;
+use millrace_base::inject_fault;
+use millrace_formats::record::batch::{BatchHeader, decrement_sequence};
+use millrace_formats::record::control::EndTransactionMarker;
+use millrace_formats::types::{Offset, ProducerEpoch, ProducerId, TimestampMs};
 pub use recent_markers::RecentMarkers;
 
 use super::unreplicated::UnreplicatedTransactions;
-use crate::record::batch::{BatchHeader, decrement_sequence};
-use crate::record::control::EndTransactionMarker;
-use crate::types::{Offset, ProducerEpoch, ProducerId, TimestampMs};
 
 /// Batches remembered per producer. Clients limit themselves to five requests in flight for this reason.
 pub const BATCHES_KEPT: usize = 5;

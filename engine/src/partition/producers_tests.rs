@@ -1,9 +1,9 @@
 //! The rules for producers (KIP-98, KIP-890), case by case.
 
+use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
 use proptest::prelude::*;
 
 use super::*;
-use crate::record::builder::{BatchBuilder, BatchOptions};
 
 const PRODUCER: i64 = 7;
 
@@ -287,7 +287,7 @@ fn producers_that_copy_old_records_are_not_idle() {
 
 #[test]
 fn a_marker_that_overtakes_a_verification_invalidates_it() {
-    use crate::types::Verification;
+    use millrace_formats::types::Verification;
     let guard = |log_end| Verification::Guard { leader_epoch: 0, log_end };
     // In transaction version 2, a marker with the epoch of the write ends the previous transaction.
     for (adds_partition, marker_epoch, is_valid) in
@@ -310,7 +310,7 @@ fn a_marker_that_overtakes_a_verification_invalidates_it() {
 
 #[test]
 fn an_unknown_producer_starts_with_the_lowest_sequence_that_was_verified() {
-    let guard = crate::types::Verification::Guard { leader_epoch: 0, log_end: 9 };
+    let guard = millrace_formats::types::Verification::Guard { leader_epoch: 0, log_end: 9 };
     let mut producers = ProducerStates::default();
     for sequence in [6, 5] {
         let write =
@@ -352,7 +352,7 @@ fn a_first_sequence_other_than_zero_passes_when_it_is_sent_again() {
 
 #[test]
 fn a_transaction_survives_the_refusal_of_its_first_sequence() {
-    let guard = crate::types::Verification::Guard { leader_epoch: 0, log_end: 0 };
+    let guard = millrace_formats::types::Verification::Guard { leader_epoch: 0, log_end: 0 };
     let mut producers = ProducerStates::default();
     let write =
         TransactionalWrite { producer_id: PRODUCER, epoch: 0, sequence: 5, adds_partition: false };

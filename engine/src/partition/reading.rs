@@ -1,6 +1,6 @@
 //! What readers ask of a partition, and how that can fail.
 
-use crate::types::{LeaderEpoch, Offset, TimestampMs};
+use millrace_formats::types::{LeaderEpoch, Offset, TimestampMs};
 
 /// Which records a reader may see.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,10 +3,11 @@
 //! Only that snapshot tells which transactions have begun in the remote part. Without it, recovery does not list them as aborted. Until the
 //! remote tier has supplied them, the log exports and releases no segment, and does not tell readers of the remote part what is aborted.
 
+use millrace_formats::types::Offset;
+
 use super::Partition;
 use super::producers::ProducerSnapshotEntry;
 use crate::log::segment::SealedSegment;
-use crate::types::Offset;
 
 /// A snapshot that recovery has not found.
 #[derive(Debug, Clone, Copy)]

@@ -1,10 +1,10 @@
 //! Segments of a partition that are replaced by a rewritten one, and what a partition leaves when it is closed.
 
 use bytes::Bytes;
+use millrace_formats::types::Offset;
 
 use super::Partition;
 use crate::log::segment::SealedSegment;
-use crate::types::Offset;
 
 impl<W> Partition<W> {
     /// Base offset of the log's first segment.

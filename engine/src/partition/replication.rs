@@ -3,15 +3,16 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use millrace_base::inject_fault;
+use millrace_base::limits::BATCH_BYTES_MAX;
+use millrace_formats::record::batch::{BatchHeader, HeaderError};
+use millrace_formats::record::control::EndTransactionMarker;
+use millrace_formats::types::{Clock, LeaderEpoch, Offset};
+use millrace_io::memory::Pool;
 
 use super::Partition;
 use super::epochs::EpochEnd;
 use super::role::Role;
-use crate::limits::BATCH_BYTES_MAX;
-use crate::memory::Pool;
-use crate::record::batch::{BatchHeader, HeaderError};
-use crate::record::control::EndTransactionMarker;
-use crate::types::{Clock, LeaderEpoch, Offset};
 
 /// What was fetched from a leader cannot be applied.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

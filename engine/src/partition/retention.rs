@@ -1,10 +1,11 @@
 //! Selects the segments that can be deleted because of their age, their size or a client's request.
 
+use millrace_base::limits::PRUNED_SEGMENT_BYTES;
+use millrace_formats::types::{Offset, TimestampMs};
+
 use super::Partition;
-use crate::limits::PRUNED_SEGMENT_BYTES;
 use crate::log::file_names::is_internal_topic;
 use crate::log::segment::{OpenSegment, SealedSegment};
-use crate::types::{Offset, TimestampMs};
 
 impl<W> Partition<W> {
     /// Removes and returns the sealed segments that `retention.ms`, `retention.bytes` or the log start offset no
@@ -46,7 +47,7 @@ impl<W> Partition<W> {
     /// Whether a coordinator has pruned the start of a large active segment. Until that segment is deleted, every load reads all of it.
     fn is_active_segment_pruned(&self) -> bool {
         self.offsets.log_start() > self.active().base_offset
-            && self.active().bytes() >= PRUNED_SEGMENT_BYTES as u64
+            && self.active().bytes() >= PRUNED_SEGMENT_BYTES.get() as u64
             && is_internal_topic(&self.topic)
     }
 
@@ -103,8 +104,9 @@ impl<W> Partition<W> {
 
 #[cfg(test)]
 mod tests {
+    use millrace_metadata::topic_config::TopicConfig;
+
     use crate::partition::test_partition::{append, flush, partition};
-    use crate::topic_config::TopicConfig;
 
     fn config(retention_ms: i64, retention_bytes: i64) -> TopicConfig {
         TopicConfig { retention_ms, retention_bytes, ..TopicConfig::default() }
@@ -137,7 +139,7 @@ mod tests {
             append(&mut partition, 1_000, 1_000);
             flush(&mut partition);
             partition.advance_log_start(1);
-            while partition.active().bytes() < super::PRUNED_SEGMENT_BYTES as u64 {
+            while partition.active().bytes() < super::PRUNED_SEGMENT_BYTES.get() as u64 {
                 assert!(!partition.roll_if_expired(1_000));
                 append(&mut partition, 1_000, 1_000);
             }

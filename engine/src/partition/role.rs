@@ -3,9 +3,11 @@
 //! Every in-sync replica has the records before the high watermark on disk. If the leader has the only replica, the high
 //! watermark is the end of its own durable log.
 
+use millrace_base::inject_fault;
+use millrace_formats::types::{LeaderEpoch, Nanos, NodeId, Offset};
+
 use super::Partition;
 use super::in_sync::{FollowerFetch, Followers};
-use crate::types::{LeaderEpoch, Nanos, NodeId, Offset};
 
 /// What this broker does for a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -176,10 +178,11 @@ impl<W> Partition<W> {
 
 #[cfg(test)]
 mod tests {
+    use millrace_metadata::topic_config::TopicConfig;
+
     use super::*;
     use crate::partition::epochs::EpochStart;
     use crate::partition::test_partition::{TestPartition, append};
-    use crate::topic_config::TopicConfig;
 
     /// A partition that broker 1 leads in epoch 0, and its log of two records that are not durable.
     fn partition() -> TestPartition {

@@ -2,8 +2,9 @@
 
 use std::ops::Deref;
 
+use millrace_formats::types::Offset;
+
 use crate::log::segment::SealedSegment;
-use crate::types::Offset;
 
 /// Sealed segments, oldest first.
 #[derive(Debug)]

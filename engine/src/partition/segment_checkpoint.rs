@@ -8,6 +8,11 @@
 //! file := magic u64 BE | crc32c u32 BE of what follows | rkyv archive of Vec<(PartitionKey, SegmentCheckpoint)>
 //! ```
 
+use millrace_base::limits::{
+    SEGMENT_CHECKPOINT_INDEX_ENTRIES_MAX, SEGMENT_CHECKPOINT_PRODUCERS_MAX,
+    SEGMENT_CHECKPOINT_SEGMENT_BYTES_MIN,
+};
+use millrace_formats::types::{Generation, LeaderEpoch, Offset, TimestampMs, TopicPartition, Uuid};
 use rkyv::rancor::Error;
 use rkyv::util::AlignedVec;
 use rkyv::{Archive, Deserialize, Serialize};
@@ -16,12 +21,7 @@ use super::Partition;
 use super::epochs::{EpochStart, LeaderEpochs};
 use super::producer_snapshot::{self, SnapshotError};
 use super::producers::ProducerSnapshotEntry;
-use crate::limits::{
-    SEGMENT_CHECKPOINT_INDEX_ENTRIES_MAX, SEGMENT_CHECKPOINT_PRODUCERS_MAX,
-    SEGMENT_CHECKPOINT_SEGMENT_BYTES_MIN,
-};
 use crate::log::index::{IndexRules, OffsetPosition, SegmentIndex, TimestampOffset};
-use crate::types::{Generation, LeaderEpoch, Offset, TimestampMs, TopicPartition, Uuid};
 
 /// First bytes of the file: "millrSCP".
 const MAGIC: u64 = 0x6d69_6c6c_7253_4350;
@@ -101,7 +101,7 @@ impl<W> Partition<W> {
         let active = self.active();
         if self.unrecoverable_tail.is_some()
             || !active.aborted.is_empty()
-            || active.written < SEGMENT_CHECKPOINT_SEGMENT_BYTES_MIN
+            || active.written < SEGMENT_CHECKPOINT_SEGMENT_BYTES_MIN.get()
             || self.producers.len() > SEGMENT_CHECKPOINT_PRODUCERS_MAX
         {
             return None;

@@ -3,12 +3,13 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
+use millrace_formats::types::{Nanos, TimestampMs, TopicPartition, Uuid};
+use millrace_io::memory::Pool;
+use millrace_metadata::topic_config::TopicConfig;
+
 use super::append::Clock;
 use super::{Partition, RecoveredLog};
-use crate::memory::Pool;
-use crate::record::builder::{BatchBuilder, BatchOptions};
-use crate::topic_config::TopicConfig;
-use crate::types::{Nanos, TimestampMs, TopicPartition, Uuid};
 
 pub(crate) type TestPartition = Partition<&'static str>;
 

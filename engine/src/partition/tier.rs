@@ -3,13 +3,15 @@
 //! The segments of a tiered log do not show where it starts, nor the leader epochs and producers of deleted records. A segment is therefore
 //! deleted only after a [`TierSave`] has put these into other files.
 
+use millrace_base::inject_fault;
+use millrace_formats::types::{Offset, TimestampMs};
+use millrace_metadata::topic_config::TopicConfig;
+
 use super::Partition;
 use super::epochs::LeaderEpochs;
 use super::remote_producers::MissingSnapshot;
 use crate::log::partition_metadata::PartitionMetadata;
 use crate::log::segment::SealedSegment;
-use crate::topic_config::TopicConfig;
-use crate::types::{Offset, TimestampMs};
 
 /// What a replica knows about the remote part of its log.
 #[derive(Debug, Clone, Copy, Default)]

@@ -7,15 +7,15 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use millrace_base::limits::ABORTED_TRANSACTIONS_MAX;
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::record::control::EndTransactionMarker;
+use millrace_formats::types::{Clock, Offset};
+use millrace_io::memory::Pool;
 
 use super::producers::{EndedTransaction, Origin};
 use super::{Admitted, AppendError, Partition};
-use crate::limits::ABORTED_TRANSACTIONS_MAX;
 use crate::log::transaction_index::{AbortedTransaction, ending_from};
-use crate::memory::Pool;
-use crate::record::batch::BatchHeader;
-use crate::record::control::EndTransactionMarker;
-use crate::types::{Clock, Offset};
 
 impl EndedTransaction {
     /// Its entry in the transaction index, if it was aborted.
@@ -80,13 +80,14 @@ impl<W> Partition<W> {
 
 #[cfg(test)]
 mod tests {
+    use millrace_formats::record::batch::stamp_leader;
+    use millrace_formats::record::builder::{BatchOptions, single_record};
+    use millrace_formats::record::control::end_transaction_batch;
+    use millrace_formats::types::{Nanos, ProducerId};
+    use millrace_metadata::topic_config::TopicConfig;
+
     use super::*;
     use crate::partition::test_partition::{TestPartition, flush, partition};
-    use crate::record::batch::stamp_leader;
-    use crate::record::builder::{BatchOptions, single_record};
-    use crate::record::control::end_transaction_batch;
-    use crate::topic_config::TopicConfig;
-    use crate::types::{Nanos, ProducerId};
 
     /// A follower with a durable batch for each producer id: a record, or a marker that commits or aborts.
     fn follower(batches: &[(ProducerId, Option<bool>)]) -> TestPartition {

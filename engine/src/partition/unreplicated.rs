@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::types::Offset;
+use millrace_formats::types::Offset;
 
 /// With more transactions, the oldest ones are merged. The last stable offset then advances later than it could.
 const TRANSACTIONS_MAX: usize = 16_384;

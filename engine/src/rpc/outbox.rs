@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
-use crate::io::shard_queue::ShardQueueSender;
-use crate::types::ShardId;
+use millrace_formats::types::ShardId;
+use millrace_io::shard_queue::ShardQueueSender;
 
 #[derive(Debug)]
 struct Queue<T> {

@@ -5,11 +5,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_lite::future::BoxedLocal;
+use millrace_formats::types::{NodeId, Offset, TopicPartition};
+use millrace_metadata::MetadataImage;
 
 use super::ShardClient;
-use crate::io::Env;
-use crate::metadata::MetadataImage;
-use crate::types::{NodeId, Offset, TopicPartition};
 
 /// Fetches from other brokers.
 pub trait RecordSource {
@@ -23,7 +22,7 @@ pub trait RecordSource {
     ) -> BoxedLocal<Result<Bytes, String>>;
 }
 
-impl<E: Env> ShardClient<E> {
+impl ShardClient {
     /// Lets this shard repair corrupt records from other replicas. Only the first call counts.
     pub fn set_record_source(&self, source: Rc<dyn RecordSource>) {
         self.0.record_source.get_or_init(|| source);

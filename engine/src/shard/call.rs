@@ -6,6 +6,25 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use millrace_base::typed_call::{TypedCall, typed_calls};
+pub use millrace_coordinators::coordinator::CoordinatorError;
+use millrace_coordinators::coordinator::Token;
+use millrace_coordinators::group::stats::GroupStats;
+use millrace_coordinators::group::{GroupCall, GroupReply};
+use millrace_coordinators::share::coordinator::{StateCall, StateResult};
+use millrace_coordinators::share::state::{ShareKey, StateSummary};
+use millrace_coordinators::transaction::{TransactionCall, TransactionReply};
+use millrace_formats::types::{
+    LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, ShardId, TimestampMs, TopicPartition,
+    Uuid, Verification,
+};
+use millrace_metadata::controller::call::AssignLogDir;
+use millrace_metadata::controller::{ControllerCall, ControllerReply};
+use millrace_metadata::delta::MetadataUpdate;
+use millrace_metadata::dir_assignments::Replicas;
+use millrace_metadata::log_summary::LogReport;
+use millrace_metadata::observer::CommittedMetadata;
+use millrace_metadata::preferred_dirs::PreferLogDir;
 
 use super::event::Effect;
 use super::in_sync::{AwaitInSyncChanges, FinishInSyncChanges, InSyncChange};
@@ -25,30 +44,11 @@ pub use super::replication::{
 use super::stages::AppendTimes;
 use super::stats::ShardStats;
 use super::tiering::{RemoteRead, TieringCall, TieringReply};
-pub use crate::coordinator::CoordinatorError;
-use crate::coordinator::Token;
-use crate::group::stats::GroupStats;
-use crate::group::{GroupCall, GroupReply};
-use crate::metadata::controller::call::AssignLogDir;
-use crate::metadata::controller::{ControllerCall, ControllerReply};
-use crate::metadata::delta::MetadataUpdate;
-use crate::metadata::dir_assignments::Replicas;
-use crate::metadata::log_summary::LogReport;
-use crate::metadata::observer::CommittedMetadata;
-use crate::metadata::preferred_dirs::PreferLogDir;
 use crate::partition::AppendError;
 pub use crate::partition::epochs::EpochEnd;
 pub use crate::partition::producers::TransactionalWrite;
 pub use crate::partition::reading::{Isolation, OffsetAndTimestamp, OffsetSpec, ReadError};
 pub use crate::partition::replication::{ReplicaPosition, ReplicationError};
-use crate::share::coordinator::{StateCall, StateResult};
-use crate::share::state::{ShareKey, StateSummary};
-use crate::transaction::{TransactionCall, TransactionReply};
-use crate::typed_call::{TypedCall, typed_calls};
-use crate::types::{
-    LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, ShardId, TimestampMs, TopicPartition,
-    Uuid, Verification,
-};
 
 /// A caller that waits for a reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

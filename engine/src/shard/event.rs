@@ -5,6 +5,19 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use millrace_coordinators::coordinator::{Markers, SendError, SendId};
+use millrace_formats::record::control::ControlRecord;
+use millrace_formats::record::convert::Compression;
+use millrace_formats::record::validate::{ProduceRules, ValidatedBatch};
+use millrace_formats::types::{
+    LeaderEpoch, Nanos, Offset, ProducerId, ShardId, TimestampMs, TopicPartition,
+};
+use millrace_io::memory::AlignedSlice;
+use millrace_metadata::MetadataImage;
+use millrace_metadata::cleaner_settings::CleanerLimits;
+use millrace_metadata::delta::MetadataUpdate;
+use millrace_metadata::snapshot_schedule::SnapshotSettings;
+use millrace_metadata::topic_config::TopicConfig;
 
 use super::call::{Call, CallServer, Caller, Reply, ReplyTo};
 use super::commit::shared_wal::CommitMessage;
@@ -12,27 +25,16 @@ use super::log_dir_moves::{CompleteCopy, StartedMove};
 use super::tiering::job::{TieringJob, TieringResult};
 use super::tiering::{LogVersion, Rebuild};
 use crate::compaction::LastRecord;
-use crate::compaction::settings::CleanerLimits;
-use crate::coordinator::{Markers, SendError, SendId};
 use crate::log::offset_checkpoint::LogOffsets;
 use crate::log::quarantine_note::QuarantineNote;
 use crate::log::segment::SealedSegment;
 use crate::log::transaction_index::AbortedTransaction;
-use crate::memory::AlignedSlice;
-use crate::metadata::MetadataImage;
-use crate::metadata::delta::MetadataUpdate;
-use crate::metadata::snapshot_schedule::SnapshotSettings;
 use crate::partition::commit::{Seal, SegmentWrite};
 use crate::partition::epochs::LeaderEpochs;
 use crate::partition::find::{DiskRead, DiskSearch, TimeTarget};
 use crate::partition::segment_checkpoint::SegmentCheckpoint;
 use crate::partition::{AppendError, RecoveredLog};
-use crate::record::control::ControlRecord;
-use crate::record::convert::Compression;
-use crate::record::validate::{ProduceRules, ValidatedBatch};
 use crate::shard::call::OffsetAndTimestamp;
-use crate::topic_config::TopicConfig;
-use crate::types::{LeaderEpoch, Nanos, Offset, ProducerId, ShardId, TimestampMs, TopicPartition};
 use crate::wal::allocator::{WalFileId, WalPosition};
 use crate::wal::replay::RedoRecord;
 

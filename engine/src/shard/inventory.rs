@@ -5,13 +5,15 @@
 use std::ops::{Bound, Range};
 use std::sync::Arc;
 
+use millrace_base::Limit;
+use millrace_base::limits::INVENTORY_SLICE_ITEMS;
+use millrace_coordinators::group::stats::GroupStats;
+use millrace_coordinators::share::state::{ShareKey, StateSummary};
+use millrace_formats::types::{Offset, TimestampMs, TopicPartition};
+
 use super::coordinators::Coordinators;
 use super::{PartitionState, Shard};
-use crate::group::stats::GroupStats;
-use crate::limits::INVENTORY_SLICE_ITEMS;
 use crate::shard::controller_host::METADATA_PARTITION;
-use crate::share::state::{ShareKey, StateSummary};
-use crate::types::{Offset, TimestampMs, TopicPartition};
 
 /// A part of a long list.
 #[derive(Debug)]
@@ -90,7 +92,7 @@ impl ListShareStates {
             let after = self.after.as_ref().filter(|(of, _)| *of == partition);
             for (key, summary) in coordinator.summaries_after(after.map(|(_, key)| key)) {
                 items.push((key.clone(), summary));
-                if items.len() >= INVENTORY_SLICE_ITEMS {
+                if items.len() >= INVENTORY_SLICE_ITEMS.get() {
                     return Slice { items, next: Some((partition, key.clone())) };
                 }
             }
@@ -105,7 +107,7 @@ pub struct EstimateTimestamps(pub Vec<(TopicPartition, Offset)>);
 
 impl EstimateTimestamps {
     /// The maximum number of records in a call.
-    pub const ITEMS_MAX: usize = INVENTORY_SLICE_ITEMS;
+    pub const ITEMS_MAX: Limit<usize> = INVENTORY_SLICE_ITEMS;
 }
 
 /// Counts the transaction markers in ranges of offsets, as far as their partitions remember them.
@@ -129,7 +131,7 @@ impl Shard {
         let mut rest = self.partitions.range((start, Bound::Unbounded)).peekable();
         let mut items = Vec::new();
         let mut last = None;
-        for (id, state) in rest.by_ref().take(INVENTORY_SLICE_ITEMS) {
+        for (id, state) in rest.by_ref().take(INVENTORY_SLICE_ITEMS.get()) {
             last = Some(*id);
             let known = self.image.topics.by_id(id.topic_id);
             let Some(known) = known.filter(|_| *id != METADATA_PARTITION) else { continue };
@@ -163,7 +165,7 @@ impl Shard {
                 size += 1 + group.offset_count() + group.pending_starts.len();
                 let group_id = Arc::clone(&group.group_id);
                 items.push(group);
-                if size >= INVENTORY_SLICE_ITEMS {
+                if size >= INVENTORY_SLICE_ITEMS.get() {
                     return Slice { items, next: Some((partition, group_id)) };
                 }
             }

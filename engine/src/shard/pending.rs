@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use millrace_formats::types::{Offset, Verification};
+
 use super::call::{
     Append, Appended, BeginVerification, DeleteRecords, EpochEnd, FindEpochEnds, GetPartitionSizes,
     GetProducers, GetReplicaPositions, ListOffsets, OffsetAndTimestamp, PartitionSize,
@@ -10,7 +12,6 @@ use super::call::{
 use super::read::PendingDiskRead;
 use super::stages::AppendTimes;
 use crate::partition::AppendError;
-use crate::types::{Offset, Verification};
 
 /// The place of an item's result: the number of its call and the index in it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -131,8 +132,9 @@ fn completed<T>(items: Vec<Option<T>>) -> Vec<T> {
 
 #[cfg(test)]
 mod tests {
+    use millrace_coordinators::coordinator::Token;
+
     use super::*;
-    use crate::coordinator::Token;
     use crate::shard::call::Caller;
 
     #[test]

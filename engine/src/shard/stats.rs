@@ -1,11 +1,12 @@
 //! Counters and gauges of a shard.
 
+use millrace_coordinators::transaction::TransactionStats;
+use millrace_formats::types::TimestampMs;
+use millrace_metadata::topics::NO_LEADER;
+
 use super::cleaner::CleanerStats;
 use super::timeline::ReplicationTimes;
 use super::{CommitStrategy, PartitionState, Shard};
-use crate::metadata::topics::NO_LEADER;
-use crate::transaction::TransactionStats;
-use crate::types::TimestampMs;
 
 /// How well the partitions that this broker leads are replicated.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -1,10 +1,11 @@
 //! Everything that a shard does because time has passed. A new timer is one entry in [`TIMERS`].
 
+use millrace_formats::types::Nanos;
+
 use super::Shard;
 use super::event::Effect;
 use super::housekeeping::{IDLE_PARTITIONS, PRODUCER_EXPIRY, RETENTION, ROLLED_SEGMENTS};
 use crate::partition::append::Clock;
-use crate::types::Nanos;
 
 /// One kind of timed work.
 pub(super) struct Timer {

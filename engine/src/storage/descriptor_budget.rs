@@ -1,10 +1,11 @@
 //! Divides the file descriptors of a shard's storage between its jobs and the files that stay open.
 
+use millrace_base::limits::CONVERSIONS_MAX;
+
 use super::limits::{
     CONCURRENT_CATCH_UP_WRITES_MAX, CONCURRENT_DIRECTORY_OPERATIONS_MAX, CONCURRENT_OPENS_MAX,
     CONCURRENT_READS_MAX, CONCURRENT_REMOVALS_MAX, CONCURRENT_WRITES_MAX, OPEN_FILES_MAX,
 };
-use crate::limits::CONVERSIONS_MAX;
 
 /// A job holds a segment, and besides that a small file or a directory.
 const PER_JOB: usize = 2;

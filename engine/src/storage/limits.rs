@@ -80,6 +80,12 @@ pub const REMOVAL_WAIT_MS_MAX: u64 = 500;
 /// Largest segment file in bytes. Positions in an index have 32 bits.
 pub const SEGMENT_FILE_BYTES_MAX: u64 = u32::MAX as u64;
 
-const _: () = assert!(COLD_READ_STEP_BYTES_MIN.is_multiple_of(crate::limits::BLOCK_BYTES));
-const _: () = assert!(COLD_READ_STEP_BYTES_MIN <= crate::limits::READ_BYTES_MAX);
-const _: () = assert!(READ_AHEAD_BYTES >= 2 * crate::limits::READ_BYTES_MAX);
+const _: () = assert!(COLD_READ_STEP_BYTES_MIN.is_multiple_of(millrace_base::limits::BLOCK_BYTES));
+
+const fn check_relations(is_small: bool) {
+    assert!(COLD_READ_STEP_BYTES_MIN <= millrace_base::limits::READ_BYTES_MAX.of(is_small));
+    assert!(READ_AHEAD_BYTES >= 2 * millrace_base::limits::READ_BYTES_MAX.of(is_small));
+}
+
+const _: () = check_relations(false);
+const _: () = check_relations(true);

@@ -26,6 +26,13 @@ use std::sync::atomic::AtomicUsize;
 
 pub use descriptor_budget::DescriptorBudget;
 use integrity::corrupt_ranges::CorruptRanges;
+use millrace_formats::types::{LogId, Offset, ShardId};
+use millrace_io::EnvFile;
+use millrace_io::disk_turns::DiskQueues;
+use millrace_io::memory::lending::Lenders;
+use millrace_io::shortage::Shortage;
+use millrace_io::write_progress::{RunningWrite, WriteKind, WriteProgress};
+use millrace_io::{Env, lacks_resources};
 use open_files::OpenFiles;
 use read::index_cache::IndexCache;
 use read::read_ahead::ReadAhead;
@@ -39,14 +46,8 @@ use scheduler::semaphore::{Acquire, Semaphore};
 use write::checkpoint_files::CheckpointWriters;
 use write::shared_flush::SharedFlush;
 
-use crate::io::disk_turns::DiskQueues;
-use crate::io::shortage::Shortage;
-use crate::io::write_progress::{RunningWrite, WriteKind, WriteProgress};
-use crate::io::{Env, lacks_resources};
 use crate::log::offset_checkpoint::LogOffsets;
-use crate::memory::lending::Lenders;
 use crate::shard::event::{Event, Job, StorageError, WrittenRange};
-use crate::types::{LogId, Offset, ShardId};
 
 /// Settings of a shard's storage.
 #[derive(Debug, Clone)]
@@ -71,17 +72,17 @@ pub struct StorageSettings {
     pub read_cache_bytes: usize,
 }
 
-struct Inner<E: Env> {
-    env: E,
+struct Inner {
+    env: Env,
     settings: StorageSettings,
     partition_dirs: PartitionDirs,
     corrupt_ranges: CorruptRanges,
     verify_permits: Semaphore,
-    open_files: OpenFiles<E>,
+    open_files: OpenFiles,
     index_cache: IndexCache,
     read_queue: Rc<ReadQueue>,
-    read_ahead: ReadAhead<E>,
-    read_cache: Rc<ReadCache<E>>,
+    read_ahead: ReadAhead,
+    read_cache: Rc<ReadCache>,
     open_permits: Semaphore,
     /// For logs that are being recovered. Their buffers take about four times as much memory as one of the caches.
     scan_permits: Semaphore,
@@ -97,7 +98,7 @@ struct Inner<E: Env> {
     disk_queues: RefCell<Arc<DiskQueues>>,
     write_progress: OnceCell<Arc<WriteProgress>>,
     checkpoint_writers: CheckpointWriters,
-    shared_flush: SharedFlush<E::File>,
+    shared_flush: SharedFlush<EnvFile>,
     disk_pressure: DiskPressure,
     checkpoint_removal: Semaphore,
     move_permits: Semaphore,
@@ -120,24 +121,24 @@ struct Inner<E: Env> {
 }
 
 /// The storage of one shard. Clones share it.
-pub struct Storage<E: Env>(Rc<Inner<E>>);
+pub struct Storage(Rc<Inner>);
 
-impl<E: Env> Clone for Storage<E> {
+impl Clone for Storage {
     fn clone(&self) -> Self {
         Self(Rc::clone(&self.0))
     }
 }
 
-impl<E: Env> Storage<E> {
+impl Storage {
     /// A storage without jobs, which has all the file descriptors that it can use.
     #[must_use]
-    pub fn new(env: E, settings: StorageSettings) -> Self {
+    pub fn new(env: Env, settings: StorageSettings) -> Self {
         Self::with_descriptors(env, settings, DescriptorBudget::FULL)
     }
 
     /// A storage without jobs, which uses at most this many file descriptors.
     #[must_use]
-    pub fn with_descriptors(env: E, settings: StorageSettings, descriptors: usize) -> Self {
+    pub fn with_descriptors(env: Env, settings: StorageSettings, descriptors: usize) -> Self {
         let budget = DescriptorBudget::new(descriptors);
         let read_queue = Rc::new(ReadQueue::new(Arc::clone(env.pool())));
         Self(Rc::new(Inner {
@@ -157,7 +158,7 @@ impl<E: Env> Storage<E> {
             catch_up_writes: Semaphore::new(limits::CONCURRENT_CATCH_UP_WRITES_MAX),
             index_cache: IndexCache::new(settings.cache_bytes),
             scan_permits: Semaphore::new(
-                (settings.cache_bytes / crate::limits::READ_BYTES_MAX)
+                (settings.cache_bytes / millrace_base::limits::READ_BYTES_MAX.get())
                     .max(limits::CONCURRENT_SCANS_MIN),
             ),
             settings,
@@ -212,7 +213,7 @@ impl<E: Env> Storage<E> {
         self.0.write_progress.get().map(|progress| progress.begin(kind))
     }
 
-    fn env(&self) -> &E {
+    fn env(&self) -> &Env {
         &self.0.env
     }
 

@@ -6,17 +6,19 @@ use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
 
-use crate::io::{Env, File, OpenMode};
+use millrace_base::inject_fault;
+use millrace_formats::types::Offset;
+use millrace_io::EnvFile;
+use millrace_io::{Env, File, OpenMode};
+
 use crate::log::file_names::{FileKind, FileState, LogFileName};
 use crate::shard::event::StorageError;
 use crate::storage::lru_cache::LruCache;
-use crate::storage::scheduler::partition_dirs::PartitionDir;
-use crate::types::Offset;
-use crate::wal::allocator::WalFileId;
-
 use crate::storage::none_if_missing;
 use crate::storage::read_error;
+use crate::storage::scheduler::partition_dirs::PartitionDir;
 use crate::storage::storage_error;
+use crate::wal::allocator::WalFileId;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum FileKey {
@@ -28,17 +30,17 @@ enum FileKey {
 /// A cache of open files. Jobs may continue to use a file that has been evicted.
 ///
 /// Closing a file loses no error: a direct write reports its own, and a flush through another descriptor covers the same file.
-pub struct OpenFiles<E: Env> {
-    env: E,
-    cache: Rc<RefCell<LruCache<FileKey, E::File>>>,
+pub struct OpenFiles {
+    env: Env,
+    cache: Rc<RefCell<LruCache<FileKey, EnvFile>>>,
     /// Counts evictions of segments. A file that was being opened during one may have been replaced, and must not be cached.
     evictions: Cell<u64>,
     /// Segments with writes that were not flushed, whether or not they are still open.
     unflushed: RefCell<BTreeSet<(u64, Offset)>>,
 }
 
-impl<E: Env> OpenFiles<E> {
-    pub fn new(env: E, files_max: usize) -> Self {
+impl OpenFiles {
+    pub fn new(env: Env, files_max: usize) -> Self {
         let cache = Rc::new(RefCell::new(LruCache::new(files_max)));
         let shared = Rc::downgrade(&cache);
         // WAL files stay open, so that commits continue.
@@ -69,11 +71,11 @@ impl<E: Env> OpenFiles<E> {
         Ok(())
     }
 
-    fn cached(&self, key: FileKey) -> Option<E::File> {
+    fn cached(&self, key: FileKey) -> Option<EnvFile> {
         self.cache.borrow_mut().get(&key)
     }
 
-    fn insert(&self, key: FileKey, file: &E::File) {
+    fn insert(&self, key: FileKey, file: &EnvFile) {
         self.cache.borrow_mut().insert(key, file.clone(), 1);
     }
 
@@ -83,7 +85,7 @@ impl<E: Env> OpenFiles<E> {
         &self,
         dir: &PartitionDir,
         base: Offset,
-    ) -> Result<Option<E::File>, StorageError> {
+    ) -> Result<Option<EnvFile>, StorageError> {
         let key = FileKey::Segment(dir.incarnation, base);
         if let Some(file) = self.cached(key) {
             return Ok(Some(file));
@@ -111,7 +113,7 @@ impl<E: Env> OpenFiles<E> {
         &self,
         dir: &PartitionDir,
         base: Offset,
-    ) -> Result<E::File, StorageError> {
+    ) -> Result<EnvFile, StorageError> {
         let key = FileKey::Segment(dir.incarnation, base);
         if let Some(file) = self.cached(key) {
             return Ok(file);
@@ -151,7 +153,7 @@ impl<E: Env> OpenFiles<E> {
         &self,
         dir: &PartitionDir,
         base: Offset,
-    ) -> Result<E::File, StorageError> {
+    ) -> Result<EnvFile, StorageError> {
         let (key, path) = (FileKey::Segment(dir.incarnation, base), log_path(dir, base));
         if let Some(file) = self.cached(key) {
             return Ok(file);
@@ -174,7 +176,7 @@ impl<E: Env> OpenFiles<E> {
         &self,
         file: WalFileId,
         path: impl FnOnce() -> PathBuf,
-    ) -> Result<E::File, StorageError> {
+    ) -> Result<EnvFile, StorageError> {
         let key = FileKey::Wal(file);
         if let Some(file) = self.cached(key) {
             return Ok(file);

@@ -6,13 +6,14 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
+use millrace_formats::types::Offset;
+
 use crate::log::segment::SealedSegment;
 use crate::partition::find::{DiskRead, DiskSearch};
 use crate::storage::limits::CONCURRENT_READS_MAX;
 use crate::storage::scheduler::semaphore::Acquire;
 use crate::storage::scheduler::semaphore::Permit;
 use crate::storage::scheduler::semaphore::Semaphore;
-use crate::types::Offset;
 
 /// The sealed segments of one incarnation of a partition's directory.
 #[derive(Debug)]
@@ -112,9 +113,10 @@ impl SealedFiles {
 
 #[cfg(test)]
 mod tests {
+    use futures_lite::future::{block_on, poll_once};
+
     use super::*;
     use crate::partition::find::ExpectedBatches;
-    use futures_lite::future::{block_on, poll_once};
 
     #[test]
     fn a_replacement_waits_for_earlier_users_and_later_ones_wait_for_it() {

@@ -1,14 +1,15 @@
 //! The jobs of tiered logs: exports segments, and saves what recovery needs once they are deleted.
 
 use bytes::Bytes;
+use millrace_base::inject_fault;
+use millrace_base::limits::READ_BYTES_MAX;
+use millrace_formats::types::Offset;
+use millrace_io::memory::{align_down, align_up};
 
-use crate::io::Env;
-use crate::limits::READ_BYTES_MAX;
 use crate::log::index::IndexRules;
 use crate::log::partition_metadata::PartitionMetadata;
 use crate::log::segment::SealedSegment;
 use crate::log::transaction_index::{AbortedTransaction, sort_by_marker};
-use crate::memory::{align_down, align_up};
 use crate::partition::epochs::{self, EpochStart, LeaderEpochs};
 use crate::partition::producer_snapshot;
 use crate::partition::producers::{ProducerSnapshotEntry, ProducerStates};
@@ -26,21 +27,16 @@ use crate::storage::scheduler::partition_dirs::PartitionDir;
 use crate::storage::write::seal::{replace_file, write_producer_snapshot};
 use crate::storage::write::shared_flush::Flushes;
 use crate::storage::{Storage, corruption_error, read_error};
-use crate::types::Offset;
 
 /// The files of a tiered log. None of its segments is removed while a job has them.
-struct TieredFiles<'a, E: Env> {
-    storage: &'a Storage<E>,
+struct TieredFiles<'a> {
+    storage: &'a Storage,
     dir: &'a PartitionDir,
     index_rules: IndexRules,
 }
 
 /// Runs a job.
-pub(crate) async fn run<E: Env>(
-    storage: &Storage<E>,
-    dir: &PartitionDir,
-    job: TieringJob,
-) -> Event {
+pub(crate) async fn run(storage: &Storage, dir: &PartitionDir, job: TieringJob) -> Event {
     let files = TieredFiles { storage, dir, index_rules: job.index_rules };
     let result = match job.work {
         TieringWork::Save(save) => {
@@ -69,7 +65,7 @@ fn unless_full(written: Result<(), StorageError>) -> Result<bool, StorageError> 
     written.map(|()| true).or_else(|failure| failure.is_full.then_some(false).ok_or(failure))
 }
 
-impl<E: Env> TieredFiles<'_, E> {
+impl TieredFiles<'_> {
     async fn save(&self, save: &TierSave) -> Result<SavedTier, TieredLogError> {
         let TierSave { is_tiered, log_start, recovery, saved_end: mut end, .. } = *save;
         let is_stored = self.save_metadata(save).await?;
@@ -268,8 +264,9 @@ impl<E: Env> TieredFiles<'_, E> {
         let file = file.ok_or_else(|| corruption_error("open", &path, "the file is missing"))?;
         let start = align_down(position);
         let end = position.saturating_add(bytes_max.max(1) as u64);
-        let end = end.min(start + READ_BYTES_MAX as u64).min(segment.bytes);
-        let index = |position: u64| usize::try_from(position - start).unwrap_or(READ_BYTES_MAX);
+        let end = end.min(start + READ_BYTES_MAX.get() as u64).min(segment.bytes);
+        let index =
+            |position: u64| usize::try_from(position - start).unwrap_or(READ_BYTES_MAX.get());
         // Like those of consumers, these reads leave the disk to commits.
         let written = self.storage.wal_bytes() + self.storage.segment_bytes();
         shared.read_queue.note_written(self.storage.env().now(), written);

@@ -7,9 +7,10 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
+use millrace_base::limits::BLOCK_BYTES;
+use millrace_formats::types::Offset;
+use millrace_io::{File, OpenMode};
 
-use crate::io::{Env, File, OpenMode};
-use crate::limits::BLOCK_BYTES;
 use crate::log::file_names::FileKind;
 use crate::log::transaction_index::{
     AbortedTransaction, TRANSACTION_ENTRY_BYTES, ending_from, sort_by_marker,
@@ -19,7 +20,6 @@ use crate::storage::open_files::segment_file_path;
 use crate::storage::scheduler::partition_dirs::PartitionDir;
 use crate::storage::write::seal::replace_file;
 use crate::storage::{Storage, corruption_error, none_if_missing, read_error, storage_error};
-use crate::types::Offset;
 
 const PAGE_ENTRIES: usize = 2_048;
 const PAGE_BYTES: usize = PAGE_ENTRIES * TRANSACTION_ENTRY_BYTES;
@@ -139,7 +139,7 @@ impl TransactionIndexes {
     }
 }
 
-impl<E: Env> Storage<E> {
+impl Storage {
     /// The aborted transactions that overlap with these offsets and have their marker in a sealed segment, in the order of the
     /// markers. None if the first offset has been deleted, because its transactions may be unknown then.
     pub(crate) async fn find_aborted(

@@ -2,10 +2,11 @@
 
 use std::rc::Rc;
 
+use millrace_formats::types::ShardId;
+
 use super::subscriber::{Subscriber, Subscriptions};
 use crate::shard::call::{Isolation, ReadError, ReadItem, ReadPart};
 use crate::shard::log_state::Audience;
-use crate::types::ShardId;
 
 /// Where a consumer waits in one log.
 #[derive(Debug)]

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
+use millrace_base::inject_fault;
+use millrace_formats::types::{ShardId, TopicPartition};
+
 use super::view::{LogView, News, Notice};
 use crate::shard::Shard;
 use crate::shard::log_state::{Audience, LogChanges, LogState};
-use crate::types::{ShardId, TopicPartition};
 
 /// Publishes the logs of one shard that have been read.
 #[derive(Debug)]

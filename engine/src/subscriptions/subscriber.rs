@@ -7,9 +7,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 
+use millrace_formats::types::{ShardId, TopicPartition};
+
 use super::view::{LogView, News, Notice, Subject};
 use crate::shard::log_state::{Audience, LogState};
-use crate::types::{ShardId, TopicPartition};
 
 /// The subscriptions of one shard.
 #[derive(Debug, Default)]

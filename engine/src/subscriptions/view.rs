@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering, fence};
 
+use millrace_formats::types::{ShardId, TopicPartition};
+
 use crate::shard::log_state::{Audience, LogPhase, LogState};
-use crate::types::{ShardId, TopicPartition};
 
 /// A message for the readers of a shard, without a reply.
 #[derive(Debug)]

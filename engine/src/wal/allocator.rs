@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::limits::{BLOCK_BYTES, RECLAIM_FLUSHES, RECLAIM_FLUSHES_MAX, WAL_FILE_BYTES};
-use crate::types::{Offset, ShardId, TopicPartition};
+use millrace_base::limits::{BLOCK_BYTES, RECLAIM_FLUSHES, RECLAIM_FLUSHES_MAX, WAL_FILE_BYTES};
+use millrace_formats::types::{Offset, ShardId, TopicPartition};
 
 /// Identifies a WAL file of a shard: the number in its name.
 pub type WalFileId = u32;
@@ -160,9 +160,9 @@ impl Wal {
     /// If `bytes` is not a multiple of the block size, or larger than a file.
     pub fn allocate(&mut self, bytes: u64) -> Option<WalPosition> {
         assert!(bytes.is_multiple_of(BLOCK_BYTES as u64));
-        assert!(bytes + BLOCK_BYTES as u64 <= WAL_FILE_BYTES);
+        assert!(bytes + BLOCK_BYTES as u64 <= WAL_FILE_BYTES.get());
         if let Some(active) = &mut self.active_file
-            && active.position + bytes <= WAL_FILE_BYTES
+            && active.position + bytes <= WAL_FILE_BYTES.get()
         {
             let position = WalPosition {
                 file: active.file,

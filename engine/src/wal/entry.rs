@@ -6,15 +6,16 @@
 
 use std::sync::Arc;
 
+use millrace_base::limits::{BLOCK_BYTES, OUT_OF_LINE_BYTES_MIN};
+use millrace_formats::record::crc;
+use millrace_formats::types::{LogId, Offset, ShardId};
+use millrace_io::memory::{AlignedSlice, Buffer, Pool, align_down, align_up};
+
 use super::allocator::WalPosition;
 use super::format::{
     EntryHeader, EntryItem, FORMAT_VERSION, Superblock, archive_bytes, entry_archive,
     payload_offset, write_entry_header, write_superblock,
 };
-use crate::limits::{BLOCK_BYTES, OUT_OF_LINE_BYTES_MIN};
-use crate::memory::{AlignedSlice, Buffer, Pool, align_down, align_up};
-use crate::record::crc;
-use crate::types::{LogId, Offset, ShardId};
 
 /// A byte range of a segment that an entry records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,7 +45,7 @@ impl RedoRange {
     /// Whether the range is large enough to be stored out of line.
     #[must_use]
     pub fn is_out_of_line(&self) -> bool {
-        self.bytes() >= OUT_OF_LINE_BYTES_MIN
+        self.bytes() >= OUT_OF_LINE_BYTES_MIN.get()
     }
 
     fn to_entry_item(self) -> EntryItem {

@@ -6,13 +6,13 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use millrace_base::limits::{REDO_EXTENTS_MAX, REDO_MERGED_BYTES_MAX};
+use millrace_formats::record::crc;
+use millrace_formats::record::layout::HEADER_BYTES;
+use millrace_formats::record::varint::{put_varlong, take_varlong};
+use millrace_formats::types::TopicPartition;
 
 use super::replay::{RedoByPartition, RedoRecord};
-use crate::limits::{REDO_EXTENTS_MAX, REDO_MERGED_BYTES_MAX};
-use crate::record::crc;
-use crate::record::layout::HEADER_BYTES;
-use crate::record::varint::{put_varlong, take_varlong};
-use crate::types::TopicPartition;
 
 /// An address has the index of a file above this many bits of its position.
 const POSITION_BITS: u32 = 30;
@@ -66,7 +66,8 @@ impl WalExtents {
     }
 
     fn has_room_for(&self, bytes: &[u8]) -> bool {
-        self.count < REDO_EXTENTS_MAX && self.bytes + bytes.len() <= REDO_MERGED_BYTES_MAX
+        self.count < REDO_EXTENTS_MAX.get()
+            && self.bytes + bytes.len() <= REDO_MERGED_BYTES_MAX.get()
     }
 
     fn push(&mut self, address: i64, bytes: &[u8]) {

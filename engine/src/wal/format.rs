@@ -15,12 +15,11 @@
 //! WAL files are recycled without being erased. An entry belongs to the file only if its `file_sequence` is that of
 //! the superblock, so the first entry left over from an earlier use ends the file. Checksums are CRC-32C.
 
+use millrace_base::limits::BLOCK_BYTES;
+use millrace_io::memory::align_down;
 use rkyv::rancor::Error;
 use rkyv::util::AlignedVec;
 use rkyv::{Archive, Deserialize, Serialize};
-
-use crate::limits::BLOCK_BYTES;
-use crate::memory::align_down;
 
 /// First bytes of a superblock: "millrWAL".
 pub const SUPERBLOCK_MAGIC: u64 = 0x6d69_6c6c_7257_414c;

@@ -4,14 +4,14 @@
 //! generation. The conversion therefore replaces the frames and keeps every other byte in its place. It does not judge entries: one that is
 //! torn or corrupt stays so, and recovery treats it like any other.
 
+use millrace_base::limits::BLOCK_BYTES;
+use millrace_formats::types::{Generation, TopicPartition, Uuid};
 use rkyv::rancor::Error;
 
 use super::format::{
     EntryHeader, FORMAT_VERSION, FormatError, Superblock, entry_archive, payload_offset,
     read_frame, write_entry_header, write_superblock,
 };
-use crate::limits::BLOCK_BYTES;
-use crate::types::{Generation, TopicPartition, Uuid};
 
 const SUPERBLOCK_MAGIC: u64 = u64::from_be_bytes(*b"millrJ01");
 const ENTRY_MAGIC: u64 = u64::from_be_bytes(*b"millrE01");

@@ -1,8 +1,9 @@
 //! The records that one shard adds to an entry of another shard's write-ahead log.
 
+use millrace_formats::record::crc;
+use millrace_io::memory::AlignedSlice;
+
 use super::entry::{EntryBuilder, EntrySize, RedoRange};
-use crate::memory::AlignedSlice;
-use crate::record::crc;
 
 /// Ranges of segments with their bytes. It does not depend on the partitions any more.
 #[derive(Debug, Default)]

@@ -5,12 +5,13 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use millrace_base::inject_fault;
+use millrace_base::limits::BLOCK_BYTES;
+use millrace_formats::record::crc;
+use millrace_formats::types::{Generation, Offset, TopicPartition, Uuid};
 
 use super::extents::WalExtents;
 use super::format::{EntryHeader, EntryItem, FormatError, read_entry_header, read_superblock};
-use crate::limits::BLOCK_BYTES;
-use crate::record::crc;
-use crate::types::{Generation, Offset, TopicPartition, Uuid};
 
 /// Bytes that a segment must contain.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,14 +1,14 @@
 //! Torn and corrupt entries, recycled files, and pins.
 
 use bytes::Bytes;
+use millrace_base::limits::{BLOCK_BYTES, WAL_FILE_BYTES};
+use millrace_formats::types::{LogId, TopicPartition, Uuid};
+use millrace_io::memory::{AlignedSlice, Pool};
 
 use super::allocator::{Wal, WalPosition};
 use super::entry::{EntryBuilder, EntrySize, RedoRange};
 use super::format::{FORMAT_VERSION, FormatError, Superblock, read_superblock, write_superblock};
 use super::replay::{merge_files, parse_file};
-use crate::limits::{BLOCK_BYTES, WAL_FILE_BYTES};
-use crate::memory::{AlignedSlice, Pool};
-use crate::types::{LogId, TopicPartition, Uuid};
 
 const GENERATION: u32 = 0x0102_0304;
 
@@ -196,7 +196,7 @@ fn files_are_merged_by_sequence() {
 #[test]
 fn a_file_is_recycled_when_no_partition_pins_it() {
     let mut wal = Wal::new(0, 3, 10, 0);
-    let half = WAL_FILE_BYTES / 2;
+    let half = WAL_FILE_BYTES.get() / 2;
     assert_eq!(wal.allocate(half), None);
     assert_eq!(wal.next_file_to_create(), Some(0));
     assert_eq!(wal.next_file_to_create(), None);
@@ -229,7 +229,7 @@ fn flush_pressure_grows_with_the_number_of_full_files() {
     let mut pressure = Vec::new();
     for (file, sequence) in (0..16).zip(1..) {
         wal.add_file(file);
-        assert_eq!(wal.allocate(WAL_FILE_BYTES / 2).map(|p| p.file_sequence), Some(sequence));
+        assert_eq!(wal.allocate(WAL_FILE_BYTES.get() / 2).map(|p| p.file_sequence), Some(sequence));
         wal.pin(partition(0), sequence, sequence as i64 * 10);
         pressure.push(wal.flush_pressure());
     }
@@ -239,7 +239,7 @@ fn flush_pressure_grows_with_the_number_of_full_files() {
     assert_eq!(wal.oldest_pinned_by(9), [partition(0)]);
     wal.release(partition(0), 40);
     assert_eq!((wal.flush_pressure(), wal.oldest_pinned_by(9)), (2, vec![partition(0)]));
-    assert_eq!(wal.allocate(WAL_FILE_BYTES / 2).map(|p| p.file_sequence), Some(17));
+    assert_eq!(wal.allocate(WAL_FILE_BYTES.get() / 2).map(|p| p.file_sequence), Some(17));
     wal.release(partition(0), 155);
     let both = vec![partition(0), partition(1)];
     assert_eq!((wal.flush_pressure(), wal.oldest_pinned_by(9)), (0, both));

@@ -3,14 +3,13 @@
 use std::sync::Arc;
 
 use millrace_engine::boot::EngineSettings;
-use millrace_engine::io::Env;
-use millrace_engine::io::sim::Sim;
-use millrace_engine::metadata::broker_config::{CleanerLimits, FixedBrokerConfig};
-use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
 use millrace_engine::shard::call::GetStats;
 use millrace_engine::shard::scrub::ScrubSettings;
 use millrace_engine::shard::stats::ShardStats;
-use millrace_engine::topic_config::TopicConfig;
+use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
+use millrace_io::sim::Sim;
+use millrace_metadata::broker_config::{CleanerLimits, FixedBrokerConfig};
+use millrace_metadata::topic_config::TopicConfig;
 
 use crate::broker::harness::{SimClient, append_batch, create_topic, run_broker, settings};
 

@@ -1,8 +1,8 @@
 //! Tails and read-ahead with the small shares of many shards.
 
 use millrace_engine::boot::EngineSettings;
-use millrace_engine::io::sim::Sim;
 use millrace_engine::shard::call::GetStats;
+use millrace_io::sim::Sim;
 
 use crate::broker::harness::{
     SimClient, append, create_topic, partition, read, read_up_to, run_broker, settings, stop,

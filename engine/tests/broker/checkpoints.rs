@@ -3,14 +3,14 @@
 
 use std::path::{Path, PathBuf};
 
-use millrace_engine::io::sim::{Sim, SimEnv};
-use millrace_engine::io::{Env, File, OpenMode};
-use millrace_engine::limits::{BLOCK_BYTES, DIRECT_APPEND_BYTES_MIN};
-use millrace_engine::memory::{align_down, align_up};
+use millrace_base::limits::{BLOCK_BYTES, DIRECT_APPEND_BYTES_MIN};
 use millrace_engine::partition::AppendError;
 use millrace_engine::shard::call::{GetStats, ReadError};
 use millrace_engine::shard::stats::ShardStats;
 use millrace_engine::storage::write::wal_file::list_wal_files;
+use millrace_io::memory::{align_down, align_up};
+use millrace_io::sim::Sim;
+use millrace_io::{Env, File, OpenMode};
 
 use crate::broker::harness::{
     LOG_DIR, SimClient, append, append_value, create_topic, partition, read, with_broker,
@@ -23,14 +23,14 @@ fn log_path() -> PathBuf {
     Path::new(LOG_DIR).join("orders-0").join("00000000000000000000.log")
 }
 
-pub async fn read_file(env: &SimEnv, path: &Path) -> Vec<u8> {
+pub async fn read_file(env: &Env, path: &Path) -> Vec<u8> {
     let file = env.open(path, OpenMode::ReadOnly).await.unwrap();
     let size = file.size().await.unwrap();
     file.read_at(0, align_up(size) as usize).await.unwrap().to_vec()
 }
 
 /// Flips a bit in the byte at a position, durably.
-pub async fn flip_bit(env: &SimEnv, path: &Path, at: u64) {
+pub async fn flip_bit(env: &Env, path: &Path, at: u64) {
     let file = env.open(path, OpenMode::ReadWrite).await.unwrap();
     let size = file.size().await.unwrap();
     let block = align_down(at);
@@ -68,7 +68,7 @@ async fn write_records(client: &SimClient) -> String {
     // The records are flushed to the segment.
     client.env().sleep_until(client.env().now().plus_ms(15_000)).await;
     // Larger appends may bypass the WAL.
-    let bytes = usize::try_from(DIRECT_APPEND_BYTES_MIN).unwrap() - 1_000;
+    let bytes = usize::try_from(DIRECT_APPEND_BYTES_MIN.get()).unwrap() - 1_000;
     for _ in 0..24_000_000 / bytes {
         append(client, &others, bytes).await.unwrap();
     }

@@ -9,24 +9,24 @@ use std::rc::Rc;
 use bytes::Bytes;
 use futures_lite::future::BoxedLocal;
 use millrace_engine::boot::cluster::{
-    ClusterMember, JoinContext, ObserverIdentity, Quorum, QuorumError,
+    ClusterHooks, JoinContext, ObserverIdentity, Quorum, QuorumError,
 };
 use millrace_engine::boot::{
     BootError, BrokerSignals, EngineSettings, connect_shards, refused_node, run_shard,
 };
-use millrace_engine::io::Env;
-use millrace_engine::io::sim::{Sim, SimEnv};
 use millrace_engine::log::clean_shutdown::{CLEAN_SHUTDOWN, format_clean_shutdown};
-use millrace_engine::metadata::features::METADATA_VERSION;
-use millrace_engine::metadata::observer::{
+use millrace_engine::shard::call::AwaitRecovery;
+use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
+use millrace_formats::types::{NodeId, Offset, Uuid};
+use millrace_io::Env;
+use millrace_io::sim::Sim;
+use millrace_metadata::features::METADATA_VERSION;
+use millrace_metadata::observer::{
     FetchTarget, FetchedMetadata, ObserverFetch, ObserverReply, QuorumLeader,
 };
-use millrace_engine::metadata::record::{self, MetadataRecord};
-use millrace_engine::metadata::snapshot::SnapshotId;
-use millrace_engine::metadata::topics::{DIRECTORY_LOST, DIRECTORY_UNASSIGNED, NO_LEADER};
-use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
-use millrace_engine::shard::call::AwaitRecovery;
-use millrace_engine::types::{NodeId, Offset, Uuid};
+use millrace_metadata::record::{self, MetadataRecord};
+use millrace_metadata::snapshot::SnapshotId;
+use millrace_metadata::topics::{DIRECTORY_LOST, DIRECTORY_UNASSIGNED, NO_LEADER};
 
 use crate::broker::harness::{
     LOG_DIR, SimClient, append, settings, start_member, start_with_settings,
@@ -155,14 +155,14 @@ impl Controllers {
             })
         };
         let quorum = Rc::new(Connection { env: sim.env(0), controllers: self.clone() });
-        let member = ClusterMember { quorum, join: Box::new(join) };
+        let member = ClusterHooks { quorum, join: Box::new(join) };
         let started = start_member(sim, settings, Some(member), work);
         started.map(|(_, signals, _)| signals)
     }
 }
 
 struct Connection {
-    env: SimEnv,
+    env: Env,
     controllers: Controllers,
 }
 
@@ -409,7 +409,7 @@ fn broker_that_waits_for_a_leader_of_the_quorum_can_be_stopped() {
     let (env, controllers) = (sim.env(0), Controllers::new(WITH_DIRECTORIES, Uuid(400)));
     let controllers = Controllers { has_leader: false, ..controllers };
     let quorum = Rc::new(Connection { env: env.clone(), controllers });
-    let member = ClusterMember { quorum, join: Box::new(|_, _| panic!("there are no metadata")) };
+    let member = ClusterHooks { quorum, join: Box::new(|_, _| panic!("there are no metadata")) };
     let signals = BrokerSignals::new(vec![env.waker()]);
     let (queues, own) = (connect_shards(&[env.waker()]).remove(0), signals.clone());
     let is_stopped = Rc::new(Cell::new(false));

@@ -3,10 +3,9 @@
 use std::rc::Rc;
 
 use millrace_engine::boot::EngineSettings;
-use millrace_engine::io::Env;
-use millrace_engine::io::sim::Sim;
 use millrace_engine::shard::call::{AwaitRecovery, GetStats};
 use millrace_engine::storage::DescriptorBudget;
+use millrace_io::sim::Sim;
 
 use crate::broker::harness::{
     SimClient, append, create_topic, read_all, run_broker, settings, stop,

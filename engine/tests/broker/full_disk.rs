@@ -6,17 +6,16 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use futures_lite::future;
-use millrace_engine::group::call::{
+use millrace_base::limits::IDLE_MS;
+use millrace_base::typed_call::TypedCall;
+use millrace_coordinators::group::call::{
     GroupCall, HeartbeatCall, JoinCall, OffsetCommitCall, OffsetCommitPartition, OffsetCommitTopic,
     SyncCall,
 };
-use millrace_engine::io::Env;
-use millrace_engine::io::sim::{Fault, FaultRule, OpKind, Sim};
-use millrace_engine::limits::IDLE_MS;
 use millrace_engine::partition::AppendError;
 use millrace_engine::shard::call::{DeleteRecords, DeleteRecordsItem, GetStats};
-use millrace_engine::typed_call::TypedCall;
-use millrace_engine::types::TopicId;
+use millrace_formats::types::TopicId;
+use millrace_io::sim::{Fault, FaultRule, OpKind, Sim};
 
 use crate::broker::harness::{
     LOG_DIR, SimClient, append, create_topic, delete_topic, partition, read, read_all, start,
@@ -280,7 +279,7 @@ fn failed_truncation_of_an_idle_segment_does_not_block_appends() {
         create_topic(&client, "kept").await;
         append(&client, "kept", 1_000).await.expect("the disk has space");
         for _ in 0..8 {
-            client.env().fail_next(OpKind::Truncate, Fault::NoSpace);
+            client.env().simulated().fail_next(OpKind::Truncate, Fault::NoSpace);
         }
         // The idle partition is flushed now, and its reserved space would be released.
         client.env().sleep_until(client.env().now().plus_ms(3 * IDLE_MS)).await;
@@ -449,7 +448,7 @@ fn no_session_expires_while_the_disk_is_stalled() {
         let began = client.env().now();
         // Other flushes run concurrently with the commit, and stall as well.
         for _ in 0..16 {
-            client.env().fail_next(OpKind::Sync, Fault::Stall(STALL_MS * 1_000_000));
+            client.env().simulated().fail_next(OpKind::Sync, Fault::Stall(STALL_MS * 1_000_000));
         }
         let committed = call_group(&client, offset_commit_call(&member_id, generation)).await;
         assert!(client.env().now().ms_since(began) >= STALL_MS, "the commit was not stalled");

@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use bytes::Bytes;
+use millrace_base::limits::{IDLE_MS, REMOVAL_STEP_BYTES};
 use millrace_engine::boot::EngineSettings;
-use millrace_engine::io::Env;
-use millrace_engine::io::sim::{Fault, FaultRule, OpKind, Sim, SimEnv};
-use millrace_engine::limits::{IDLE_MS, REMOVAL_STEP_BYTES};
 use millrace_engine::storage::write::wal_file::reserve_recovery_space;
-use millrace_engine::topic_config::TopicConfig;
+use millrace_io::Env;
+use millrace_io::sim::{Fault, FaultRule, OpKind, Sim};
+use millrace_metadata::topic_config::TopicConfig;
 
 use crate::broker::harness::{
     LOG_DIR, SimClient, append, append_value, create_topic, delete_topic, read, read_all, settings,
@@ -20,7 +20,7 @@ use crate::broker::harness::{
 const BACKUP: &str = "/data/backup";
 
 /// The length and checksum of every file below a directory.
-async fn contents(env: &SimEnv, dir: &str) -> BTreeMap<PathBuf, (usize, u32)> {
+async fn contents(env: &Env, dir: &str) -> BTreeMap<PathBuf, (usize, u32)> {
     let (mut files, mut dirs) = (BTreeMap::new(), vec![PathBuf::from(dir)]);
     while let Some(dir) = dirs.pop() {
         for entry in env.list_dir(&dir).await.unwrap() {
@@ -97,7 +97,7 @@ fn deleting_a_topic_does_not_truncate_linked_segments() {
         append_in_every_way(&client, "t").await;
         machine.link_tree(&Path::new(LOG_DIR).join("t-0"), Path::new(BACKUP));
         let backup = contents(client.env(), BACKUP).await;
-        assert!(backup.values().any(|(bytes, _)| *bytes as u64 > REMOVAL_STEP_BYTES));
+        assert!(backup.values().any(|(bytes, _)| *bytes as u64 > REMOVAL_STEP_BYTES.get()));
         delete_topic(&client, "t").await;
         sleep(&client, 70_000).await;
         let left = client.env().list_dir(Path::new(LOG_DIR)).await.unwrap();

@@ -8,26 +8,24 @@ use std::sync::Arc;
 use std::sync::mpsc::channel;
 
 use bytes::Bytes;
-use millrace_engine::boot::cluster::ClusterMember;
+use millrace_base::typed_call::TypedCall;
+use millrace_engine::boot::cluster::ClusterHooks;
 use millrace_engine::boot::{
     BrokerSignals, EngineSettings, ShardServer, ShardShutdown, clean_shutdown_files,
     connect_shards, run_shard,
 };
-use millrace_engine::io::Env;
-use millrace_engine::io::sim::{Sim, SimEnv};
-use millrace_engine::metadata::controller::ControllerCall;
-use millrace_engine::metadata::controller::call::{
-    CreateTopics, DeleteTopics, NewTopic, TopicNameOrId,
-};
 use millrace_engine::partition::AppendError;
-use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
 use millrace_engine::rpc::ShardClient;
 use millrace_engine::shard::call::{
     Acks, Append, AppendItem, AppendOrigin, Isolation, Read, ReadError, ReadItem, ReadPart, Reader,
 };
-use millrace_engine::topic_config::TopicConfig;
-use millrace_engine::typed_call::TypedCall;
-use millrace_engine::types::{ShardId, TopicPartition};
+use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
+use millrace_formats::types::{ShardId, TopicPartition};
+use millrace_io::Env;
+use millrace_io::sim::Sim;
+use millrace_metadata::controller::ControllerCall;
+use millrace_metadata::controller::call::{CreateTopics, DeleteTopics, NewTopic, TopicNameOrId};
+use millrace_metadata::topic_config::TopicConfig;
 
 pub const LOG_DIR: &str = "/data/millrace";
 
@@ -41,7 +39,7 @@ pub fn settings(shards: ShardId) -> EngineSettings {
     }
 }
 
-pub type SimClient = ShardClient<SimEnv>;
+pub type SimClient = ShardClient;
 
 /// Runs `work` on shard 0 of a broker with two shards. The broker keeps running afterwards.
 pub fn with_broker<T: 'static, F>(sim: &Sim, work: impl FnOnce(SimClient) -> F + 'static) -> T
@@ -78,7 +76,7 @@ where
 pub fn start_member<T: 'static, F>(
     sim: &Sim,
     settings: EngineSettings,
-    member: Option<ClusterMember<SimEnv>>,
+    member: Option<ClusterHooks>,
     work: impl FnOnce(SimClient) -> F + 'static,
 ) -> Result<(T, BrokerSignals, Rc<Ended>), String>
 where
@@ -91,7 +89,7 @@ where
 pub fn start_observed<T: 'static, F>(
     sim: &Sim,
     settings: EngineSettings,
-    mut member: Option<ClusterMember<SimEnv>>,
+    mut member: Option<ClusterHooks>,
     work: impl FnOnce(SimClient) -> F + 'static,
     (steps, mut observe): (u64, impl FnMut()),
 ) -> Result<(T, BrokerSignals, Rc<Ended>), String>
@@ -100,7 +98,7 @@ where
 {
     let shards = settings.shards;
     let settings = Arc::new(settings);
-    let envs: Vec<SimEnv> = (0..shards).map(|shard| sim.env(shard)).collect();
+    let envs: Vec<Env> = (0..shards).map(|shard| sim.env(shard)).collect();
     let wakes: Vec<_> = envs.iter().map(Env::waker).collect();
     let stop = BrokerSignals::new(wakes.clone());
     let (report, _reported) = channel();
@@ -110,7 +108,7 @@ where
     let mut work = Some(work);
     for (env, wiring) in envs.into_iter().zip(connect_shards(&wakes)) {
         let (work, result) = (work.take(), Rc::clone(&result));
-        let serve: ShardServer<SimEnv> = Box::new(move |client, _| {
+        let serve: ShardServer = Box::new(move |client, _| {
             Box::pin(async move {
                 if let Some(work) = work {
                     let done = work(client).await;

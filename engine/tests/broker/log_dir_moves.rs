@@ -7,18 +7,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_engine::boot::EngineSettings;
-use millrace_engine::io::Env;
-use millrace_engine::io::sim::{Fault, FaultRule, OpKind, Sim};
-use millrace_engine::metadata::broker_config::{DynamicSettings, FixedBrokerConfig};
 use millrace_engine::partition::AppendError;
-use millrace_engine::record::batch::BatchHeader;
-use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
 use millrace_engine::shard::call::{
     Acks, Append, AppendItem, AppendOrigin, DeleteRecords, DeleteRecordsItem, GetPartitionSizes,
     PartitionSize, ReadError,
 };
 use millrace_engine::shard::log_dir_moves::{MoveError, MovePartition};
-use millrace_engine::topic_config::TopicConfig;
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
+use millrace_io::Env;
+use millrace_io::sim::{Fault, FaultRule, OpKind, Sim};
+use millrace_metadata::broker_config::{DynamicSettings, FixedBrokerConfig};
+use millrace_metadata::topic_config::TopicConfig;
 
 use crate::broker::harness::{
     LOG_DIR, SimClient, create_topic, delete_topic, partition, read_part, settings,
@@ -352,7 +352,7 @@ fn records_that_cannot_be_read_from_the_copy_do_not_shorten_the_log() {
     });
 }
 
-async fn rename_durably(env: &impl Env, from: &str, to: &str) {
+async fn rename_durably(env: &Env, from: &str, to: &str) {
     env.rename(Path::new(from), Path::new(to)).await.expect("it exists");
     for path in [from, to] {
         env.sync_dir(Path::new(path).parent().expect("a log directory")).await.expect("no fault");

@@ -5,12 +5,11 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use millrace_engine::boot::EngineSettings;
-use millrace_engine::io::Env;
-use millrace_engine::io::sim::{Fault, FaultRule, Sim};
 use millrace_engine::log::partition_metadata::PartitionMetadata;
 use millrace_engine::partition::AppendError;
 use millrace_engine::shard::call::ReadError;
-use millrace_engine::types::{ShardId, Uuid};
+use millrace_formats::types::{ShardId, Uuid};
+use millrace_io::sim::{Fault, FaultRule, Sim};
 
 use crate::broker::harness::{
     LOG_DIR, SimClient, append, create_topic, delete_topic, partition, read, read_all, settings,

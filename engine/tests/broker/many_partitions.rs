@@ -2,22 +2,21 @@
 
 use std::path::{Path, PathBuf};
 
-use millrace_engine::io::Env;
-use millrace_engine::io::sim::{Fault, FaultRule, OpKind, Sim};
-use millrace_engine::limits::{SHARED_FLUSH_JOBS_MIN, UNINDEXED_SEGMENT_BYTES_MAX};
+use millrace_base::limits::{SHARED_FLUSH_JOBS_MIN, UNINDEXED_SEGMENT_BYTES_MAX};
 use millrace_engine::log::clean_shutdown::CLEAN_SHUTDOWN;
 use millrace_engine::log::meta_properties::META_PROPERTIES;
-use millrace_engine::metadata::controller::call::{CreateTopics, NewTopic};
-use millrace_engine::record::builder::{BatchOptions, single_record};
 use millrace_engine::shard::call::{Acks, Append, AppendItem, AppendOrigin, AwaitRecovery};
-use millrace_engine::types::TopicPartition;
+use millrace_formats::record::builder::{BatchOptions, single_record};
+use millrace_formats::types::TopicPartition;
+use millrace_io::sim::{Fault, FaultRule, OpKind, Sim};
+use millrace_metadata::controller::call::{CreateTopics, NewTopic};
 
 use crate::broker::harness::{
     LOG_DIR, SimClient, call_controller, partition, read_partition, run_broker, settings,
     start_observed, stop,
 };
 
-const PARTITIONS: i32 = SHARED_FLUSH_JOBS_MIN as i32 + 4;
+const PARTITIONS: i32 = SHARED_FLUSH_JOBS_MIN.usual as i32 + 4;
 const TOPIC: &str = "t";
 
 fn partitions(client: &SimClient) -> impl Iterator<Item = TopicPartition> + use<> {
@@ -27,7 +26,8 @@ fn partitions(client: &SimClient) -> impl Iterator<Item = TopicPartition> + use<
 
 /// Every tenth partition is large enough to get indexes at a shutdown.
 fn value(id: TopicPartition, round: i64) -> Vec<u8> {
-    let bytes = if id.partition % 10 == 0 { UNINDEXED_SEGMENT_BYTES_MAX as usize } else { 100 };
+    let bytes =
+        if id.partition % 10 == 0 { UNINDEXED_SEGMENT_BYTES_MAX.get() as usize } else { 100 };
     vec![(i64::from(id.partition) + round) as u8; bytes]
 }
 

@@ -5,12 +5,11 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use millrace_base::limits::WAL_FILE_BYTES;
 use millrace_engine::boot::EngineSettings;
-use millrace_engine::io::Env;
-use millrace_engine::io::sim::{Fault, FaultRule, OpKind, Sim};
-use millrace_engine::limits::WAL_FILE_BYTES;
 use millrace_engine::storage::write::wal_file::list_wal_files;
-use millrace_engine::topic_config::TopicConfig;
+use millrace_io::sim::{Fault, FaultRule, OpKind, Sim};
+use millrace_metadata::topic_config::TopicConfig;
 
 use crate::broker::harness::{LOG_DIR, append_value, create_topic, read, start_with_settings};
 
@@ -51,7 +50,7 @@ fn records_that_only_a_large_wal_has_are_recovered_with_little_memory() {
     sim.env(0).spawn(async move {
         loop {
             observed.update(|peak| peak.max(pools.iter().map(|pool| pool.used_bytes()).sum()));
-            watcher.sleep_until(millrace_engine::types::Nanos(watcher.now().0 + 100_000)).await;
+            watcher.sleep_until(millrace_formats::types::Nanos(watcher.now().0 + 100_000)).await;
         }
     });
     let run = start_with_settings(&sim, settings(2, 8 << 20), |client| async move {
@@ -62,6 +61,6 @@ fn records_that_only_a_large_wal_has_are_recovered_with_little_memory() {
         }
     });
     run.unwrap();
-    let one_file = WAL_FILE_BYTES as usize;
+    let one_file = WAL_FILE_BYTES.get() as usize;
     assert!((one_file..3 * one_file).contains(&peak.get()), "{} bytes", peak.get());
 }

@@ -4,11 +4,10 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use millrace_engine::boot::EngineSettings;
-use millrace_engine::io::Env;
-use millrace_engine::io::sim::{Fault, FaultRule, OpKind, Sim};
 use millrace_engine::log::missing_partitions::{MISSING_PARTITIONS, parse_missing_partitions};
 use millrace_engine::partition::AppendError;
 use millrace_engine::shard::call::ReadError;
+use millrace_io::sim::{Fault, FaultRule, OpKind, Sim};
 
 use crate::broker::harness::{
     LOG_DIR, SimClient, append, create_topic, delete_topic, read, read_all, run_broker, settings,

@@ -4,14 +4,13 @@ use std::io::Write;
 use std::path::Path;
 
 use flate2::write::GzEncoder;
+use millrace_coordinators::group::call::OffsetFetchCall;
+use millrace_coordinators::group::record::{StoredOffset, offset_record};
 use millrace_engine::boot::EngineSettings;
-use millrace_engine::group::call::OffsetFetchCall;
-use millrace_engine::group::record::{StoredOffset, offset_record};
-use millrace_engine::io::Env;
-use millrace_engine::io::sim::Sim;
 use millrace_engine::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
-use millrace_engine::topic_config::TopicConfig;
-use millrace_engine::types::{Offset, TimestampMs, TopicId};
+use millrace_formats::types::{Offset, TimestampMs, TopicId};
+use millrace_io::sim::Sim;
+use millrace_metadata::topic_config::TopicConfig;
 
 use crate::broker::harness::{
     LOG_DIR, SimClient, create_topic, partition, read_part, run_broker, settings,

@@ -4,17 +4,16 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+use millrace_base::limits::WAL_FILE_BYTES;
 use millrace_engine::boot::EngineSettings;
-use millrace_engine::io::Env;
-use millrace_engine::io::sim::{Fault, FaultRule, OpKind, Sim};
-use millrace_engine::limits::WAL_FILE_BYTES;
 use millrace_engine::log::offset_checkpoint::LogOffsets;
-use millrace_engine::metadata::controller::call::{CreateTopics, NewTopic};
 use millrace_engine::shard::call::{DeleteRecords, DeleteRecordsItem, ReadError};
 use millrace_engine::shard::event::CheckpointFile;
 use millrace_engine::storage::write::checkpoint_files::{offsets_file_name, read_offsets};
 use millrace_engine::storage::write::wal_file::list_wal_files;
-use millrace_engine::types::{ShardId, TopicPartition};
+use millrace_formats::types::{ShardId, TopicPartition};
+use millrace_io::sim::{Fault, FaultRule, OpKind, Sim};
+use millrace_metadata::controller::call::{CreateTopics, NewTopic};
 
 use crate::broker::hard_links::sleep;
 use crate::broker::harness::{
@@ -167,7 +166,8 @@ fn shards_share_the_verification_of_the_write_ahead_log() {
     for (shards, expected) in [(1, 1), (7, 2), (31, 2)] {
         let (fork, mut readers) = (sim.fork(5), BTreeSet::new());
         let envs: Vec<_> = (0..shards).map(|shard| fork.env(shard)).collect();
-        let has_file = |shard: &usize| envs[*shard].pool().used_bytes() as u64 >= WAL_FILE_BYTES;
+        let has_file =
+            |shard: &usize| envs[*shard].pool().used_bytes() as u64 >= WAL_FILE_BYTES.get();
         let observe = || readers.extend((0..envs.len()).filter(has_file));
         let work = |client| async move { read_all(&client, "t", RECORDS).await };
         start_observed(&fork, with_memory(shards), None, work, (10, observe)).unwrap();

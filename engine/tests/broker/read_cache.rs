@@ -2,17 +2,17 @@
 
 use std::rc::Rc;
 
+use millrace_base::limits::CACHED_WRITE_BYTES;
 use millrace_engine::boot::EngineSettings;
-use millrace_engine::io::sim::{Fault, FaultRule, Sim};
-use millrace_engine::limits::CACHED_WRITE_BYTES;
 use millrace_engine::shard::call::GetStats;
 use millrace_engine::storage::limits::READ_CACHE_WRITTEN_DIVISOR;
-use millrace_engine::topic_config::TopicConfig;
+use millrace_io::sim::{Fault, FaultRule, Sim};
+use millrace_metadata::topic_config::TopicConfig;
 
 use crate::broker::hard_links::sleep;
 use crate::broker::harness::{LOG_DIR, append_value, create_topic, read, run_broker};
 
-const BLOCK: usize = CACHED_WRITE_BYTES as usize;
+const BLOCK: usize = CACHED_WRITE_BYTES.usual as usize;
 const RECORD_BYTES: usize = BLOCK / 128;
 
 /// Appends may fill three blocks.

@@ -8,21 +8,20 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use millrace_base::limits::{BLOCK_BYTES, WAL_FILE_BYTES};
 use millrace_engine::boot::EngineSettings;
 use millrace_engine::boot::directory_format::FORMAT_FILE;
 use millrace_engine::boot::first_release::{downgrade_guard_name, is_first_release_file_name};
-use millrace_engine::io::Env;
-use millrace_engine::io::sim::{Fault, FaultRule, OpKind, Sim};
-use millrace_engine::limits::{BLOCK_BYTES, WAL_FILE_BYTES};
 use millrace_engine::log::text_file::with_checksum;
-use millrace_engine::metadata::broker_config::{
+use millrace_engine::shard::call::ReadError;
+use millrace_engine::wal::format::{Superblock, write_superblock};
+use millrace_formats::types::TopicPartition;
+use millrace_io::sim::{Fault, FaultRule, OpKind, Sim};
+use millrace_metadata::broker_config::{
     BrokerOverrides, ConfigUpdates, DynamicBrokerConfig, DynamicSettings,
 };
-use millrace_engine::metadata::configs::ResourceKind;
-use millrace_engine::shard::call::ReadError;
-use millrace_engine::topic_config::TopicConfig;
-use millrace_engine::types::TopicPartition;
-use millrace_engine::wal::format::{Superblock, write_superblock};
+use millrace_metadata::configs::ResourceKind;
+use millrace_metadata::topic_config::TopicConfig;
 
 use crate::broker::harness::{SimClient, read_partition, start_observed, start_with_settings};
 
@@ -297,7 +296,10 @@ fn migration_changes_no_linked_file_and_holds_one_journal_file_in_memory() {
     sim.kill();
     assert_eq!(lines, served);
     assert_eq!(checksums(), before);
-    assert!((WAL_FILE_BYTES..WAL_FILE_BYTES * 5 / 4).contains(&(peak as u64)), "{peak} bytes");
+    assert!(
+        (WAL_FILE_BYTES.get()..WAL_FILE_BYTES.get() * 5 / 4).contains(&(peak as u64)),
+        "{peak} bytes"
+    );
 }
 
 /// The first release starts on a directory of dc4b4bf. It ignores the generations of the logs, and the WAL files.

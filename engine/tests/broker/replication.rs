@@ -9,20 +9,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use millrace_base::typed_call::TypedCall;
+use millrace_coordinators::group::GroupConfig;
+use millrace_coordinators::share::coordinator::ShareCoordinatorConfig;
+use millrace_coordinators::transaction::TransactionConfig;
 use millrace_engine::boot::BrokerSignals;
 use millrace_engine::driver::Driver;
-use millrace_engine::group::GroupConfig;
-use millrace_engine::io::Env;
-use millrace_engine::io::sim::{Fault, FaultRule, OpKind, Sim, SimEnv};
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::broker_config::FixedBrokerConfig;
-use millrace_engine::metadata::delta::MetadataUpdate;
-use millrace_engine::metadata::image::Provenance;
-use millrace_engine::metadata::image_builder::ImageBuilder;
-use millrace_engine::metadata::record;
-use millrace_engine::record::batch::{BatchHeader, stamp_leader};
-use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
-use millrace_engine::record::layout::HEADER_BYTES;
 use millrace_engine::shard::call::{
     Acks, AllowWalGrowth, Append, AppendItem, AppendOrigin, ApplyMetadata, AwaitFollowed,
     AwaitRecovery, Call, EpochEnd, Fetched, GetReplicaPositions, Isolation, Read, ReadError,
@@ -32,15 +24,23 @@ use millrace_engine::shard::event::CheckpointFile;
 use millrace_engine::shard::inventory::ListPartitions;
 use millrace_engine::shard::scrub::ScrubSettings;
 use millrace_engine::shard::{RecoveredState, Shard, ShardSettings};
-use millrace_engine::share::coordinator::ShareCoordinatorConfig;
 use millrace_engine::storage::write::checkpoint_files::read_offsets;
 use millrace_engine::storage::write::wal_file::{list_wal_files, read_wal_file};
 use millrace_engine::storage::{Storage, StorageSettings};
-use millrace_engine::topic_config::TopicConfig;
-use millrace_engine::transaction::TransactionConfig;
-use millrace_engine::typed_call::TypedCall;
-use millrace_engine::types::{NodeId, Offset, TopicPartition, Uuid};
 use millrace_engine::wal::replay;
+use millrace_formats::record::batch::{BatchHeader, stamp_leader};
+use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
+use millrace_formats::record::layout::HEADER_BYTES;
+use millrace_formats::types::{NodeId, Offset, TopicPartition, Uuid};
+use millrace_io::Env;
+use millrace_io::sim::{Fault, FaultRule, OpKind, Sim};
+use millrace_metadata::MetadataImage;
+use millrace_metadata::broker_config::FixedBrokerConfig;
+use millrace_metadata::delta::MetadataUpdate;
+use millrace_metadata::image::Provenance;
+use millrace_metadata::image_builder::ImageBuilder;
+use millrace_metadata::record;
+use millrace_metadata::topic_config::TopicConfig;
 
 use crate::broker::harness::SimClient;
 
@@ -90,7 +90,7 @@ fn image_in_sync(
     builder.finish(Provenance { offset: i64::from(epoch), epoch: 1, timestamp_ms: 0 }).image
 }
 
-async fn recovered_state(env: &SimEnv) -> RecoveredState {
+async fn recovered_state(env: &Env) -> RecoveredState {
     let dir = Path::new(DIR);
     env.create_dir(dir).await.unwrap();
     let (mut contents, mut next_wal_file) = (Vec::new(), 0);
@@ -112,7 +112,7 @@ async fn recovered_state(env: &SimEnv) -> RecoveredState {
     }
 }
 
-async fn start_shard(env: SimEnv, node_id: NodeId) -> SimClient {
+async fn start_shard(env: Env, node_id: NodeId) -> SimClient {
     let recovered = recovered_state(&env).await;
     // Replicas apply retention at different times.
     let config = TopicConfig {

@@ -2,15 +2,15 @@
 
 use std::path::{Path, PathBuf};
 
-use millrace_engine::io::Env;
-use millrace_engine::io::join_all::join_all;
-use millrace_engine::io::sim::{Sim, SimEnv};
 use millrace_engine::log::clean_shutdown::CLEAN_SHUTDOWN;
 use millrace_engine::partition::segment_checkpoint::{self, SegmentCheckpoint};
 use millrace_engine::shard::call::{GetStats, ReadError};
 use millrace_engine::storage::recovery::segment_checkpoints::is_segment_checkpoints_file_name;
 use millrace_engine::storage::recovery::segment_checkpoints::read_segment_checkpoints;
-use millrace_engine::types::TopicPartition;
+use millrace_formats::types::TopicPartition;
+use millrace_io::Env;
+use millrace_io::join_all::join_all;
+use millrace_io::sim::Sim;
 
 use crate::broker::checkpoints::{flip_bit, read_file};
 use crate::broker::harness::{
@@ -50,7 +50,7 @@ async fn write_records(client: &SimClient) -> u64 {
     checkpoint.position
 }
 
-async fn read_all_segment_checkpoints(env: &SimEnv) -> Vec<(TopicPartition, SegmentCheckpoint)> {
+async fn read_all_segment_checkpoints(env: &Env) -> Vec<(TopicPartition, SegmentCheckpoint)> {
     let mut all = Vec::new();
     for entry in env.list_dir(Path::new(LOG_DIR)).await.unwrap() {
         if is_segment_checkpoints_file_name(&entry.name) {

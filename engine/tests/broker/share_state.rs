@@ -1,13 +1,11 @@
 //! How the log with the progress of share groups differs from others.
 
 use millrace_engine::boot::EngineSettings;
-use millrace_engine::io::sim::Sim;
-use millrace_engine::metadata::controller::call::{CreateTopics, NewTopic};
-use millrace_engine::metadata::controller::internal_topics::{
-    InternalTopicConfig, share_group_state,
-};
-use millrace_engine::metadata::controller::topic_name::SHARE_GROUP_STATE;
-use millrace_engine::topic_config::TopicConfig;
+use millrace_io::sim::Sim;
+use millrace_metadata::controller::call::{CreateTopics, NewTopic};
+use millrace_metadata::controller::internal_topics::{InternalTopicConfig, share_group_state};
+use millrace_metadata::controller::topic_name::SHARE_GROUP_STATE;
+use millrace_metadata::topic_config::TopicConfig;
 
 use crate::broker::hard_links::sleep;
 use crate::broker::harness::{

@@ -3,17 +3,16 @@
 use std::path::Path;
 use std::rc::Rc;
 
+use millrace_base::limits::WAL_FILE_BYTES;
 use millrace_engine::boot::EngineSettings;
-use millrace_engine::io::Env;
-use millrace_engine::io::join_all::join_all;
-use millrace_engine::io::sim::{Fault, FaultRule, OpKind, Sim};
-use millrace_engine::limits::WAL_FILE_BYTES;
 use millrace_engine::partition::AppendError;
 use millrace_engine::shard::call::{GetStats, TruncateLog, TruncationError};
 use millrace_engine::shard::stats::ShardStats;
 use millrace_engine::storage::write::wal_file::{list_wal_files, read_wal_file, wal_file_name};
-use millrace_engine::types::ShardId;
 use millrace_engine::wal::replay::parse_file;
+use millrace_formats::types::ShardId;
+use millrace_io::join_all::join_all;
+use millrace_io::sim::{Fault, FaultRule, OpKind, Sim};
 
 use crate::broker::hard_links::sleep;
 use crate::broker::harness::{
@@ -149,7 +148,7 @@ fn failed_entry_is_acknowledged_by_no_shard() {
 fn records_after_a_refused_part_are_not_logged_and_those_of_two_logs_stay_in_order() {
     let sim = Rc::new(Sim::new(4));
     let machine = Rc::clone(&sim);
-    let settings = EngineSettings { wal_bytes: 8 * WAL_FILE_BYTES, ..settings(SHARDS) };
+    let settings = EngineSettings { wal_bytes: 8 * WAL_FILE_BYTES.get(), ..settings(SHARDS) };
     let (topics, ..) = run_broker(&sim, settings, |client| async move {
         let topics = topic_on_each_shard(&client).await;
         let guest = &topics[1];
@@ -178,7 +177,7 @@ fn records_after_a_refused_part_are_not_logged_and_those_of_two_logs_stay_in_ord
 #[test]
 fn quiet_shard_flushes_its_records_before_their_file_is_reused() {
     const BYTES: usize = 30_000;
-    const RECORDS: i64 = 5 * WAL_FILE_BYTES as i64 / BYTES as i64;
+    const RECORDS: i64 = 5 * WAL_FILE_BYTES.usual as i64 / BYTES as i64;
     let sim = Sim::new(5);
     let settings = EngineSettings { shares_wal: Some(true), ..settings(SHARDS) };
     let settings = EngineSettings { commit_strategy: Some(Default::default()), ..settings };
@@ -225,7 +224,7 @@ fn shutdown_voids_the_shared_log_after_the_slowest_shard_has_flushed() {
 #[test]
 fn partition_that_cannot_be_opened_again_keeps_its_records_and_stops_no_other() {
     const BYTES: usize = 60_000;
-    const RECORDS: i64 = 2 * WAL_FILE_BYTES as i64 / BYTES as i64;
+    const RECORDS: i64 = 2 * WAL_FILE_BYTES.usual as i64 / BYTES as i64;
     let sim = Rc::new(Sim::new(7));
     let machine = Rc::clone(&sim);
     let settings = EngineSettings { shares_wal: Some(true), ..settings(SHARDS) };
@@ -254,7 +253,7 @@ fn guests_give_up_the_files_that_their_host_may_have() {
     const FILES: u32 = 4;
     let sim = Sim::new(8);
     let settings =
-        || EngineSettings { wal_bytes: u64::from(FILES) * WAL_FILE_BYTES, ..settings(2) };
+        || EngineSettings { wal_bytes: u64::from(FILES) * WAL_FILE_BYTES.get(), ..settings(2) };
     let count_files = |client: SimClient| async move {
         sleep(&client, 2_000).await;
         let files = list_wal_files(client.env(), LOG_DIR.as_ref()).await.unwrap();
@@ -268,7 +267,7 @@ fn guests_give_up_the_files_that_their_host_may_have() {
     let add_files = async move {
         for file in 0..FILES {
             let path = Path::new(LOG_DIR).join(wal_file_name(1, file));
-            let zeros = vec![0; WAL_FILE_BYTES as usize];
+            let zeros = vec![0; WAL_FILE_BYTES.get() as usize];
             env.write_file_atomically(&path, zeros.into()).await.unwrap();
         }
     };

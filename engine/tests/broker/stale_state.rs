@@ -2,16 +2,15 @@
 
 use std::path::{Path, PathBuf};
 
+use millrace_base::limits::WAL_FILE_BYTES;
 use millrace_engine::boot::{EngineSettings, METADATA_DIR};
-use millrace_engine::io::Env;
-use millrace_engine::io::sim::Sim;
-use millrace_engine::limits::WAL_FILE_BYTES;
 use millrace_engine::log::offset_checkpoint::RECOVERY_POINTS;
 use millrace_engine::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
 use millrace_engine::shard::call::{DeleteRecords, DeleteRecordsItem, ReadError};
 use millrace_engine::shard::event::CheckpointFile;
 use millrace_engine::storage::write::checkpoint_files::{format_checkpoint, offsets_file_name};
-use millrace_engine::types::{LogId, TopicPartition};
+use millrace_formats::types::{LogId, TopicPartition};
+use millrace_io::sim::Sim;
 
 use crate::broker::hard_links::{contents_now, sleep};
 use crate::broker::harness::{
@@ -122,7 +121,7 @@ fn log_that_is_changed_after_a_clean_shutdown_gets_no_old_redo_records() {
         let ((), signals, ended) = run_broker(&sim, settings(1), async |client: SimClient| {
             create_topics(&client).await;
             // The next run begins with the first file, and leaves the second one as it is.
-            for _ in 0..=WAL_FILE_BYTES / 15_000 {
+            for _ in 0..=WAL_FILE_BYTES.get() / 15_000 {
                 append(&client, "other", 15_000).await.unwrap();
             }
             assert_eq!(append(&client, "t", 10).await, Ok(1));

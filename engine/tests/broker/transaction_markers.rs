@@ -1,11 +1,11 @@
 //! Control batches that a coordinator sends to the partitions of a transaction.
 
 use bytes::Bytes;
-use millrace_engine::io::sim::Sim;
-use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
-use millrace_engine::record::control::{EndTransactionMarker, end_transaction_batch};
 use millrace_engine::shard::call::{Acks, Append, AppendItem, AppendOrigin};
 use millrace_engine::shard::inventory::CountMarkers;
+use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
+use millrace_formats::record::control::{EndTransactionMarker, end_transaction_batch};
+use millrace_io::sim::Sim;
 
 use crate::broker::harness::{
     SimClient, create_topic, partition, read_part, start, stop, with_broker,

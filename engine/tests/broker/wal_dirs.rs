@@ -3,12 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+use millrace_base::limits::WAL_FILE_BYTES;
 use millrace_engine::boot::EngineSettings;
-use millrace_engine::io::Env;
-use millrace_engine::io::sim::{Fault, FaultRule, OpKind, Sim};
-use millrace_engine::limits::WAL_FILE_BYTES;
 use millrace_engine::log::meta_properties::MetaProperties;
 use millrace_engine::partition::AppendError;
+use millrace_io::sim::{Fault, FaultRule, OpKind, Sim};
 
 use crate::broker::hard_links::{contents_now, sleep};
 use crate::broker::harness::{
@@ -157,7 +156,7 @@ fn copy_of_either_volume_from_an_earlier_run_stops_the_start() {
 #[test]
 fn snapshot_of_the_wal_volume_from_the_same_run_stops_the_start() {
     const BYTES: usize = 60_000;
-    let (sim, records) = (machine(5), 2 * WAL_FILE_BYTES / BYTES as u64);
+    let (sim, records) = (machine(5), 2 * WAL_FILE_BYTES.get() / BYTES as u64);
     let machine = Rc::clone(&sim);
     run_broker(&sim, with_wal_dirs(&[WAL]), move |client| async move {
         create_topic(&client, "t").await;

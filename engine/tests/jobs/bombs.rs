@@ -6,23 +6,23 @@ use std::sync::Arc;
 
 use allocation_counter::measure;
 use bytes::Bytes;
-use millrace_engine::io::sim::{Sim, SimEnv};
-use millrace_engine::limits::DECOMPRESSED_BYTES_MAX;
+use millrace_base::limits::DECOMPRESSED_BYTES_MAX;
 use millrace_engine::partition::append::produce_rules;
 use millrace_engine::partition::find::TimeTarget;
-use millrace_engine::record::batch::{BatchHeader, checksum};
-use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
-use millrace_engine::record::compression::CompressionType;
-use millrace_engine::record::layout::HEADER_BYTES;
-use millrace_engine::record::recompress::recompress;
-use millrace_engine::record::validate::{
-    BatchValidationError, InvalidBatchReason, validate_produce,
-};
 use millrace_engine::shard::call::OffsetAndTimestamp;
 use millrace_engine::shard::event::{Event, Job, StorageError};
 use millrace_engine::storage::Storage;
 use millrace_engine::storage::StorageSettings;
-use millrace_engine::topic_config::TopicConfig;
+use millrace_formats::record::batch::{BatchHeader, checksum};
+use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
+use millrace_formats::record::compression::CompressionType;
+use millrace_formats::record::layout::HEADER_BYTES;
+use millrace_formats::record::recompress::recompress;
+use millrace_formats::record::validate::{
+    BatchValidationError, InvalidBatchReason, validate_produce,
+};
+use millrace_io::sim::Sim;
+use millrace_metadata::topic_config::TopicConfig;
 
 const CODECS: [CompressionType; 4] =
     [CompressionType::Gzip, CompressionType::Snappy, CompressionType::Lz4, CompressionType::Zstd];
@@ -53,7 +53,7 @@ fn search(batch: Bytes, timestamp: i64) -> (Result<Option<OffsetAndTimestamp>, S
         may_have_holes: false,
         recovery_points: Arc::default(),
     };
-    let storage = Storage::<SimEnv>::new(sim.env(0), settings);
+    let storage = Storage::new(sim.env(0), settings);
     let dir = Arc::from(Path::new("/d/orders-0"));
     let job = Job::Search {
         query: 1,

@@ -7,14 +7,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_engine::io::Env;
-use millrace_engine::io::sim::Sim;
 use millrace_engine::shard::event::{CheckpointFile, Event, Job};
 use millrace_engine::storage::Storage;
 use millrace_engine::storage::StorageSettings;
 use millrace_engine::storage::write::checkpoint_files::read_offsets;
 use millrace_engine::storage::write::checkpoint_files::read_offsets_by_name;
-use millrace_engine::types::{LogId, TopicPartition, Uuid};
+use millrace_formats::types::{LogId, TopicPartition, Uuid};
+use millrace_io::sim::Sim;
 
 use crate::jobs::test_shard::{LOG_DIR, settings};
 

@@ -6,17 +6,17 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use millrace_engine::io::Env;
-use millrace_engine::io::sim::{Fault, FaultRule, Sim, SimEnv};
 use millrace_engine::partition::find::Found;
-use millrace_engine::record::batch::BatchHeader;
-use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
-use millrace_engine::record::layout::HEADER_BYTES;
-use millrace_engine::record::records::Records;
 use millrace_engine::shard::call::Isolation;
 use millrace_engine::shard::event::{CompactionSummary, Event, Job, StorageError};
-use millrace_engine::topic_config::TopicConfig;
-use millrace_engine::types::Offset;
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
+use millrace_formats::record::layout::HEADER_BYTES;
+use millrace_formats::record::records::Records;
+use millrace_formats::types::Offset;
+use millrace_io::Env;
+use millrace_io::sim::{Fault, FaultRule, Sim};
+use millrace_metadata::topic_config::TopicConfig;
 
 use crate::jobs::test_shard::{
     COMPACTED_SEGMENT_BYTES, Model, TestShard, partition_dir, run_job, settings, split_batches,
@@ -31,7 +31,7 @@ const SECOND_CRASH_INTERVAL: u64 = 5;
 type Values = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// Recovers the log. Its end is known only then.
-async fn start(env: SimEnv, epoch: i32) -> TestShard {
+async fn start(env: Env, epoch: i32) -> TestShard {
     let model = Rc::new(RefCell::new(Model::default()));
     let start =
         TestShard::start(env, settings(false), Rc::clone(&model), epoch, COMPACTED_SEGMENT_BYTES);
@@ -44,7 +44,7 @@ async fn start(env: SimEnv, epoch: i32) -> TestShard {
 }
 
 /// Writes several segments in which keys are overwritten and deleted.
-async fn write_log(env: SimEnv) -> (TestShard, Values) {
+async fn write_log(env: Env) -> (TestShard, Values) {
     let mut shard = start(env, 1).await;
     let mut values = Values::new();
     while shard.partition.sealed().len() < SEGMENTS {
@@ -131,14 +131,14 @@ async fn read_values(shard: &TestShard) -> Values {
 }
 
 /// Recovers the log, compares it with the expected values, and writes more.
-async fn check(env: SimEnv, mut values: Values) -> Values {
+async fn check(env: Env, mut values: Values) -> Values {
     let mut shard = start(env, 2).await;
     assert_eq!(read_values(&shard).await, values);
     write_batch(&mut shard, &mut values).await;
     values
 }
 
-async fn check_again(env: SimEnv, values: Values) {
+async fn check_again(env: Env, values: Values) {
     assert_eq!(read_values(&start(env, 3).await).await, values);
 }
 

@@ -4,13 +4,13 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use millrace_engine::io::Env;
-use millrace_engine::io::sim::{Sim, SimEnv};
 use millrace_engine::log::segment::SealedSegment;
-use millrace_engine::record::batch::BatchHeader;
 use millrace_engine::storage::Storage;
-use millrace_engine::topic_config::TopicConfig;
-use millrace_engine::types::Offset;
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::types::Offset;
+use millrace_io::Env;
+use millrace_io::sim::Sim;
+use millrace_metadata::topic_config::TopicConfig;
 
 use crate::jobs::test_shard::{
     COMPACTED_SEGMENT_BYTES, Model, TestShard, batch_of_keys, file_bytes, open, open_job,
@@ -18,7 +18,7 @@ use crate::jobs::test_shard::{
 };
 
 /// A log with several sealed segments. Each batch has one record, and there are only a few keys.
-async fn write_log(env: SimEnv, keys: usize) -> TestShard {
+async fn write_log(env: Env, keys: usize) -> TestShard {
     let model = Rc::new(RefCell::new(Model::default()));
     let started = TestShard::start(env, settings(false), model, 1, COMPACTED_SEGMENT_BYTES).await;
     let mut shard = started.unwrap();

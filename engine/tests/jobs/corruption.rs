@@ -8,26 +8,27 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::jobs::test_shard::{
-    Model, PARTITION, TestShard, batch, config, file_bytes, file_names, open, open_job,
-    partition_dir, run_job, settings, split_batches, wal_file_path,
-};
 use bytes::Bytes;
-use millrace_engine::io::Env;
-use millrace_engine::io::sim::{Sim, SimEnv};
 use millrace_engine::log::offset_checkpoint::LogOffsets;
 use millrace_engine::log::scan::{ScanRules, SegmentScanner};
 use millrace_engine::log::segment::SealedSegment;
 use millrace_engine::partition::Partition;
 use millrace_engine::partition::epochs::LeaderEpochs;
 use millrace_engine::partition::find::Found;
-use millrace_engine::record::layout::HEADER_BYTES;
 use millrace_engine::shard::call::{Isolation, ReadError};
 use millrace_engine::shard::event::{Event, Job, ScrubLog, ScrubSummary};
 use millrace_engine::storage::Storage;
 use millrace_engine::storage::StorageSettings;
-use millrace_engine::types::{LogId, Offset};
 use millrace_engine::wal::replay::{self, RedoRecord};
+use millrace_formats::record::layout::HEADER_BYTES;
+use millrace_formats::types::{LogId, Offset};
+use millrace_io::Env;
+use millrace_io::sim::Sim;
+
+use crate::jobs::test_shard::{
+    Model, PARTITION, TestShard, batch, config, file_bytes, file_names, open, open_job,
+    partition_dir, run_job, settings, split_batches, wal_file_path,
+};
 
 pub const SEGMENT_BYTES: i32 = 40_000;
 pub const LEADER_EPOCH: i32 = 1;
@@ -37,7 +38,7 @@ pub type DiskImage = BTreeMap<String, Vec<u8>>;
 
 /// A partition on disk, and the records that were written to it.
 pub struct WrittenLog {
-    pub env: SimEnv,
+    pub env: Env,
     log: LogId,
     pub model: Rc<RefCell<Model>>,
     pub disk_image: DiskImage,
@@ -59,7 +60,7 @@ pub struct ReadOutcome {
     pub end: Offset,
 }
 
-pub async fn read_disk_image(env: &SimEnv) -> DiskImage {
+pub async fn read_disk_image(env: &Env) -> DiskImage {
     let mut image = DiskImage::new();
     for name in file_names(env, &partition_dir()).await {
         let bytes = file_bytes(env, &partition_dir().join(&name)).await;
@@ -70,14 +71,14 @@ pub async fn read_disk_image(env: &SimEnv) -> DiskImage {
 
 impl WrittenLog {
     /// Writes several segments and stops cleanly.
-    pub async fn new(env: &SimEnv, count: usize) -> Self {
+    pub async fn new(env: &Env, count: usize) -> Self {
         let mut shard = Self::append_batches(env, count).await;
         shard.stop_cleanly().await;
         Self::capture(&shard).await
     }
 
     /// Appends batches, and commits after every tenth.
-    pub async fn append_batches(env: &SimEnv, count: usize) -> TestShard {
+    pub async fn append_batches(env: &Env, count: usize) -> TestShard {
         let model = Rc::new(RefCell::new(Model::default()));
         let start = TestShard::start(
             env.clone(),
@@ -220,7 +221,7 @@ impl WrittenLog {
 
 /// Reads once. Returns `None` at the end of the log.
 async fn read(
-    storage: &Storage<SimEnv>,
+    storage: &Storage,
     partition: &Partition<()>,
     offset: Offset,
 ) -> Result<Option<Bytes>, ()> {
@@ -274,7 +275,7 @@ pub fn sampling_ranges(usual: usize) -> Vec<(usize, usize)> {
 
 /// Chooses bits to flip in a range of bytes: every `step`th bit, and one in every byte of the headers.
 pub fn sample_bits(
-    env: &SimEnv,
+    env: &Env,
     range: Range<usize>,
     headers: impl Iterator<Item = Range<usize>>,
     (begin, step): (usize, usize),

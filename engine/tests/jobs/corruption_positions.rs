@@ -7,14 +7,15 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_engine::io::sim::{Sim, SimEnv};
-use millrace_engine::limits::BLOCK_BYTES;
+use millrace_base::limits::BLOCK_BYTES;
 use millrace_engine::log::offset_checkpoint::LogOffsets;
 use millrace_engine::shard::event::{Job, Open};
 use millrace_engine::storage::Storage;
 use millrace_engine::storage::StorageSettings;
-use millrace_engine::types::{LogId, Offset, TopicId, TopicPartition};
 use millrace_engine::wal::replay::{self, RedoRecord};
+use millrace_formats::types::{LogId, Offset, TopicId, TopicPartition};
+use millrace_io::Env;
+use millrace_io::sim::Sim;
 
 use crate::jobs::corruption::{
     LEADER_EPOCH, ReadOutcome, SEGMENT_BYTES, WrittenLog, batch_headers, log_name, read_disk_image,
@@ -231,11 +232,7 @@ fn check_metadata_log((begin, step): (usize, usize)) {
         partition: TopicPartition { topic_id: TopicId::METADATA_TOPIC, partition: 0 },
         generation: 0,
     };
-    async fn reopen(
-        env: &SimEnv,
-        was_clean: bool,
-        recovery_point: Offset,
-    ) -> Result<Offset, String> {
+    async fn reopen(env: &Env, was_clean: bool, recovery_point: Offset) -> Result<Offset, String> {
         let recovery_points = Arc::new(LogOffsets::from([(METADATA, recovery_point)]));
         let settings = StorageSettings { recovery_points, ..settings(was_clean) };
         let job = Job::Open(Box::new(Open {

@@ -3,12 +3,13 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use crate::jobs::test_shard::{Model, TestShard, batch, settings, split_batches};
-use millrace_engine::io::Env;
-use millrace_engine::io::sim::{Sim, SimEnv};
-use millrace_engine::limits::{DIRECT_APPEND_BYTES_MAX, DIRECT_APPEND_BYTES_MIN};
+use millrace_base::limits::{DIRECT_APPEND_BYTES_MAX, DIRECT_APPEND_BYTES_MIN};
 use millrace_engine::partition::producers::ProducerStates;
-use millrace_engine::record::batch::BatchHeader;
+use millrace_formats::record::batch::BatchHeader;
+use millrace_io::Env;
+use millrace_io::sim::Sim;
+
+use crate::jobs::test_shard::{Model, TestShard, batch, settings, split_batches};
 
 /// Small segments roll often. Large ones receive writes that bypass the WAL.
 fn segment_bytes(seed: u64) -> i32 {
@@ -38,15 +39,18 @@ async fn run_workload(shard: &mut TestShard, iterations: u64, large: bool) {
         if !shard.is_committing() && shard.partition.is_dirty() {
             // As if the speed of the disk changed all the time.
             let is_disk_slow = env.random().is_multiple_of(2);
-            shard.direct_bytes =
-                if is_disk_slow { DIRECT_APPEND_BYTES_MIN } else { DIRECT_APPEND_BYTES_MAX };
+            shard.direct_bytes = if is_disk_slow {
+                DIRECT_APPEND_BYTES_MIN.get()
+            } else {
+                DIRECT_APPEND_BYTES_MAX.get()
+            };
             shard.commit();
         }
         if env.random().is_multiple_of(8) || shard.partition.open_segments().count() > 1 {
             shard.flush(env.random().is_multiple_of(4));
         }
         let pause = env.random() % 2_000_000;
-        let until = millrace_engine::types::Nanos(env.now().0 + pause);
+        let until = millrace_formats::types::Nanos(env.now().0 + pause);
         env.sleep_until(until).await;
     }
 }
@@ -101,7 +105,7 @@ fn crash_rounds(seed: u64, large: bool, crash: Crash) {
     let sim = Sim::new(seed);
     let model = Rc::new(RefCell::new(Model::default()));
     for round in 0..4 {
-        let env: SimEnv = sim.env(0);
+        let env: Env = sim.env(0);
         // Some crashes come right after recovery, when only recovery itself can have flushed anything.
         let steps = match env.random() % 3 {
             0 => env.random() % 60,

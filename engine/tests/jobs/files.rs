@@ -5,14 +5,8 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::jobs::test_shard::{
-    Model, TestShard, batch, file_bytes, file_names, open, open_job, overwrite, partition_dir,
-    run_job, settings, wal_file_path,
-};
 use bytes::Bytes;
-use millrace_engine::io::Env;
-use millrace_engine::io::sim::{Fault, FaultRule, OpKind, Sim, SimEnv};
-use millrace_engine::limits::WAL_FILE_BYTES;
+use millrace_base::limits::WAL_FILE_BYTES;
 use millrace_engine::log::offset_checkpoint::LogOffsets;
 use millrace_engine::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
 use millrace_engine::log::segment::SealedSegment;
@@ -22,10 +16,17 @@ use millrace_engine::storage::Storage;
 use millrace_engine::storage::StorageSettings;
 use millrace_engine::storage::write::wal_file::read_wal_file;
 use millrace_engine::wal::replay::RedoRecord;
+use millrace_io::Env;
+use millrace_io::sim::{Fault, FaultRule, OpKind, Sim};
+
+use crate::jobs::test_shard::{
+    Model, TestShard, batch, file_bytes, file_names, open, open_job, overwrite, partition_dir,
+    run_job, settings, wal_file_path,
+};
 
 const SEGMENT_BYTES: i32 = 1_100_000;
 
-async fn write_and_stop(env: &SimEnv, batches: usize) -> (Rc<RefCell<Model>>, TestShard) {
+async fn write_and_stop(env: &Env, batches: usize) -> (Rc<RefCell<Model>>, TestShard) {
     let model = Rc::new(RefCell::new(Model::default()));
     let start =
         TestShard::start(env.clone(), settings(false), Rc::clone(&model), 1, SEGMENT_BYTES).await;
@@ -48,7 +49,7 @@ fn log_path(base: i64) -> std::path::PathBuf {
 }
 
 async fn reopen(
-    env: &SimEnv,
+    env: &Env,
     settings: StorageSettings,
     redo: Vec<RedoRecord>,
 ) -> Result<RecoveredLog, StorageError> {
@@ -467,7 +468,7 @@ fn new_partition_is_not_changed_by_jobs_of_a_deleted_one() {
             shard.spawn(Job::RemoveDirectory { dir: partition_dir(), at });
             let mut job = open_job(5, Vec::new(), SEGMENT_BYTES);
             let Job::Open(open) = &mut job else { panic!() };
-            open.partition.topic_id = millrace_engine::types::Uuid(77);
+            open.partition.topic_id = millrace_formats::types::Uuid(77);
             shard.spawn(job);
             while shard.storage.running_jobs() > 0 {
                 env.sleep_until(env.now().plus_ms(1)).await;
@@ -574,7 +575,7 @@ fn wal_files_are_zeroed_and_never_replaced() {
         let created = run_job(&storage, Job::CreateWalFile(3)).await;
         assert!(matches!(created[..], [Event::WalFile { file: 3, result: Ok(()) }]));
         let bytes = read_wal_file(&env, &wal_file_path(3)).await.unwrap();
-        assert_eq!(bytes.len() as u64, WAL_FILE_BYTES);
+        assert_eq!(bytes.len() as u64, WAL_FILE_BYTES.get());
         assert!(bytes.iter().all(|&byte| byte == 0));
         let created = run_job(&storage, Job::CreateWalFile(3)).await;
         assert!(matches!(created[..], [Event::WalFile { file: 3, result: Err(_) }]));
@@ -591,7 +592,7 @@ fn wal_files_are_zeroed_and_never_replaced() {
         let found = file_names(&env, Path::new(crate::jobs::test_shard::LOG_DIR)).await;
         assert_eq!(found, ["millrace-reserve-0", "millrace-wal-0-3"]);
         let reserve = Path::new(crate::jobs::test_shard::LOG_DIR).join("millrace-reserve-0");
-        assert_eq!(file_bytes(&env, &reserve).await.len() as u64, WAL_FILE_BYTES);
+        assert_eq!(file_bytes(&env, &reserve).await.len() as u64, WAL_FILE_BYTES.get());
     };
     sim.run(test).expect("ends");
 }

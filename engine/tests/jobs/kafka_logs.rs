@@ -5,17 +5,17 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_engine::io::Env;
-use millrace_engine::io::sim::{Sim, SimEnv};
 use millrace_engine::log::offset_checkpoint::CLEANER_OFFSETS;
 use millrace_engine::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
 use millrace_engine::partition::find::{Found, OffsetLookup};
-use millrace_engine::record::batch::BatchHeader;
-use millrace_engine::record::batches::RecordBatches;
-use millrace_engine::record::builder::{BatchOptions, single_record};
 use millrace_engine::shard::call::{Isolation, OffsetSpec};
 use millrace_engine::shard::event::{Event, Job, ScrubLog};
-use millrace_engine::types::{Generation, Offset};
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::record::batches::RecordBatches;
+use millrace_formats::record::builder::{BatchOptions, single_record};
+use millrace_formats::types::{Generation, Offset};
+use millrace_io::Env;
+use millrace_io::sim::Sim;
 
 use crate::jobs::corruption::log_name;
 use crate::jobs::test_shard::{
@@ -30,12 +30,12 @@ const RECORDS: &str = include_str!("../fixtures/old-formats/records.txt");
 const KAFKA: Generation = 0;
 const OURS: Generation = 7;
 
-async fn put(env: &SimEnv, name: &str, bytes: &[u8]) {
+async fn put(env: &Env, name: &str, bytes: &[u8]) {
     let path = partition_dir().join(name);
     env.write_file_atomically(&path, Bytes::copy_from_slice(bytes)).await.unwrap();
 }
 
-async fn install(env: &SimEnv, generation: Generation, segments: &[(Offset, &[u8])]) {
+async fn install(env: &Env, generation: Generation, segments: &[(Offset, &[u8])]) {
     env.create_dir(Path::new(LOG_DIR)).await.unwrap();
     env.create_dir(&partition_dir()).await.unwrap();
     let metadata = PartitionMetadata::new(PARTITION.topic_id, generation);
@@ -45,7 +45,7 @@ async fn install(env: &SimEnv, generation: Generation, segments: &[(Offset, &[u8
     }
 }
 
-async fn start(env: &SimEnv, was_clean: bool) -> TestShard {
+async fn start(env: &Env, was_clean: bool) -> TestShard {
     TestShard::start(env.clone(), settings(was_clean), Rc::default(), 1, 1 << 20).await.unwrap()
 }
 
@@ -209,7 +209,7 @@ fn batches(offsets: &[Offset]) -> Vec<u8> {
 }
 
 /// The offset of the first record that a fetch gets from each of `offsets`. None if the fetch fails.
-async fn first_offsets(env: &SimEnv, offsets: &[Offset]) -> Vec<Option<Offset>> {
+async fn first_offsets(env: &Env, offsets: &[Offset]) -> Vec<Option<Offset>> {
     let (shard, mut found) = (start(env, false).await, Vec::new());
     for &offset in offsets {
         let batch = fetch(&shard, offset, 1).await;

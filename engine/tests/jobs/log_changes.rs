@@ -8,11 +8,11 @@ use std::pin::Pin;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use millrace_engine::io::Env;
-use millrace_engine::io::sim::{Fault, FaultRule, Sim, SimEnv};
 use millrace_engine::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
 use millrace_engine::shard::event::StorageError;
-use millrace_engine::types::Offset;
+use millrace_formats::types::Offset;
+use millrace_io::Env;
+use millrace_io::sim::{Fault, FaultRule, Sim};
 
 use crate::jobs::crashes::check_recovered_log;
 use crate::jobs::test_shard::{
@@ -106,7 +106,7 @@ async fn compact(mut shard: TestShard) -> (TestShard, Result<(), StorageError>) 
 }
 
 /// A log of several segments. The write-ahead log still has records of all of them, and the active segment lacks some.
-async fn write_log(env: SimEnv, model: SharedModel, segment_bytes: i32) -> TestShard {
+async fn write_log(env: Env, model: SharedModel, segment_bytes: i32) -> TestShard {
     let start = TestShard::start(env.clone(), settings(false), model, 1, segment_bytes);
     let mut shard = start.await.unwrap();
     while shard.partition.sealed().len() < 3 {
@@ -149,7 +149,7 @@ impl Expected {
 
     /// Recovers a log after a crash or an error during the change, and writes to it where the removed records were. Returns
     /// whether the change has happened, and what the log contains.
-    async fn check(self, env: SimEnv, change: Change) -> (bool, SharedModel) {
+    async fn check(self, env: Env, change: Change) -> (bool, SharedModel) {
         let model = SharedModel::default();
         let mut shard = start(env, &model, 2, &change).await;
         let found = read_all(&shard).await;
@@ -161,14 +161,14 @@ impl Expected {
     }
 }
 
-async fn start(env: SimEnv, model: &SharedModel, epoch: i32, change: &Change) -> TestShard {
+async fn start(env: Env, model: &SharedModel, epoch: i32, change: &Change) -> TestShard {
     let start =
         TestShard::start(env, settings(false), Rc::clone(model), epoch, change.segment_bytes);
     start.await.unwrap_or_else(|failure| panic!("{failure}"))
 }
 
 /// Recovers a log after a crash and compares it with `model`.
-async fn check_again(env: SimEnv, model: SharedModel, change: Change) {
+async fn check_again(env: Env, model: SharedModel, change: Change) {
     let shard = start(env, &model, 3, &change).await;
     check_recovered_log(&shard, &model).await;
 }

@@ -4,11 +4,11 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use millrace_engine::io::Env;
-use millrace_engine::io::sim::{Fault, FaultRule, OpKind, Sim, SimEnv};
 use millrace_engine::storage::StorageSettings;
-use millrace_engine::topic_config::TopicConfig;
-use millrace_engine::types::Offset;
+use millrace_formats::types::Offset;
+use millrace_io::Env;
+use millrace_io::sim::{Fault, FaultRule, OpKind, Sim};
+use millrace_metadata::topic_config::TopicConfig;
 
 use crate::jobs::test_shard::{
     COMPACTED_SEGMENT_BYTES, Model, TestShard, batch_of_keys, config, settings, split_batches,
@@ -32,7 +32,7 @@ async fn append(shard: &mut TestShard, batches: usize) {
     shard.partition.release_memory(0);
 }
 
-async fn write_log(env: SimEnv, segment_bytes: i32) -> TestShard {
+async fn write_log(env: Env, segment_bytes: i32) -> TestShard {
     let settings = StorageSettings { read_cache_bytes: CACHE_BYTES, ..settings(false) };
     let model = Rc::new(RefCell::new(Model::default()));
     let mut shard = TestShard::start(env, settings, model, 1, segment_bytes).await.unwrap();
@@ -56,7 +56,7 @@ async fn check_replay(shard: &TestShard) {
     assert!(batches == shard.model.borrow().batches);
 }
 
-fn run<F: Future<Output = ()> + 'static>(test: impl FnOnce(Rc<Sim>, SimEnv) -> F) {
+fn run<F: Future<Output = ()> + 'static>(test: impl FnOnce(Rc<Sim>, Env) -> F) {
     let sim = Rc::new(Sim::new(1));
     sim.run(test(Rc::clone(&sim), sim.env(0))).expect("ends");
 }

@@ -4,26 +4,27 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::jobs::test_shard::{
-    Model, TestShard, batch, open_job, partition_dir, run_job, settings, split_batches,
-};
 use bytes::Bytes;
-use millrace_engine::io::Env;
-use millrace_engine::io::sim::{Fault, FaultRule, OpKind, Sim, SimEnv};
 use millrace_engine::log::segment::SealedSegment;
 use millrace_engine::partition::find::{
     DiskRead, DiskSearch, ExpectedBatches, OffsetLookup, TimeTarget,
 };
-use millrace_engine::record::batch::BatchHeader;
 use millrace_engine::shard::call::{Isolation, OffsetAndTimestamp, OffsetSpec};
 use millrace_engine::shard::event::{Event, Job};
 use millrace_engine::storage::Storage;
-use millrace_engine::types::Offset;
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::types::Offset;
+use millrace_io::Env;
+use millrace_io::sim::{Fault, FaultRule, OpKind, Sim};
+
+use crate::jobs::test_shard::{
+    Model, TestShard, batch, open_job, partition_dir, run_job, settings, split_batches,
+};
 
 const SEGMENT_BYTES: i32 = 3_000_000;
 
 /// Writes a log of several segments, and opens it again so that nothing is in memory.
-async fn write_log(env: &SimEnv, model: &Rc<RefCell<Model>>, sizes: &[usize]) -> TestShard {
+async fn write_log(env: &Env, model: &Rc<RefCell<Model>>, sizes: &[usize]) -> TestShard {
     let start =
         TestShard::start(env.clone(), settings(false), Rc::clone(model), 1, SEGMENT_BYTES).await;
     let mut shard = start.unwrap();
@@ -41,7 +42,7 @@ async fn write_log(env: &SimEnv, model: &Rc<RefCell<Model>>, sizes: &[usize]) ->
     start.unwrap()
 }
 
-fn random_sizes(env: &SimEnv, count: usize) -> Vec<usize> {
+fn random_sizes(env: &Env, count: usize) -> Vec<usize> {
     let size = |_| match env.random() % 12 {
         0 => env.random() % 1_500_000,
         1..4 => env.random() % 100_000,

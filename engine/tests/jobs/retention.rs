@@ -3,9 +3,9 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
+use millrace_io::sim::Sim;
+
 use crate::jobs::test_shard::{Model, TestShard, batch, settings};
-use millrace_engine::io::Env;
-use millrace_engine::io::sim::Sim;
 
 const SEGMENT_BYTES: i32 = 20_000;
 

@@ -4,13 +4,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_engine::io::Env;
-use millrace_engine::io::sim::{Fault, FaultRule, OpKind, Sim};
-use millrace_engine::limits::SHARED_FLUSH_JOBS_MIN;
+use millrace_base::limits::SHARED_FLUSH_JOBS_MIN;
 use millrace_engine::log::meta_properties::META_PROPERTIES;
 use millrace_engine::shard::event::Job;
 use millrace_engine::storage::Storage;
-use millrace_engine::types::Nanos;
+use millrace_formats::types::Nanos;
+use millrace_io::sim::{Fault, FaultRule, OpKind, Sim};
 
 use crate::jobs::test_shard::{LOG_DIR, open, open_job, settings};
 
@@ -28,7 +27,7 @@ fn flushes_file_system(other: fn(usize) -> Job) -> bool {
     sim.add_fault(FaultRule::Next(OpKind::Sync, META_PROPERTIES.into(), Fault::NoSpace));
     let test = async move {
         let _waiting: Vec<_> =
-            (0..SHARED_FLUSH_JOBS_MIN).map(|index| storage.enqueue(other(index))).collect();
+            (0..SHARED_FLUSH_JOBS_MIN.get()).map(|index| storage.enqueue(other(index))).collect();
         open(&storage, open_job(1, Vec::new(), 1 << 20)).await.unwrap();
     };
     sim.run(test).unwrap();

@@ -7,20 +7,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_engine::compaction::settings::CleanerLimits;
-use millrace_engine::io::sim::SimEnv;
-use millrace_engine::io::{Env, File, OpenMode};
-use millrace_engine::limits::{BLOCK_BYTES, DIRECT_APPEND_BYTES_MAX};
+use millrace_base::limits::{BLOCK_BYTES, DIRECT_APPEND_BYTES_MAX};
 use millrace_engine::log::index::OffsetPosition;
 use millrace_engine::log::offset_checkpoint::LogOffsets;
-use millrace_engine::memory::align_up;
 use millrace_engine::partition::append::{Clock, produce_rules};
 use millrace_engine::partition::commit::{CommitPlan, SegmentWrite, WalRange};
 use millrace_engine::partition::find::Found;
 use millrace_engine::partition::{Partition, RecoveredLog};
-use millrace_engine::record::batch::{BatchHeader, stamp_leader};
-use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
-use millrace_engine::record::layout::HEADER_BYTES;
 use millrace_engine::shard::call::Isolation;
 use millrace_engine::shard::event::{
     Commit, Compaction, CompactionSummary, Event, Job, Open, StorageError, Truncation, WalWrite,
@@ -31,11 +24,17 @@ use millrace_engine::storage::StorageSettings;
 use millrace_engine::storage::write::wal_file::list_wal_files;
 use millrace_engine::storage::write::wal_file::read_wal_file;
 use millrace_engine::storage::write::wal_file::wal_file_name;
-use millrace_engine::topic_config::TopicConfig;
-use millrace_engine::types::{Offset, TopicPartition, Uuid};
 use millrace_engine::wal::allocator::{Wal, WalFileId};
 use millrace_engine::wal::entry::{EntryBuilder, EntrySize, RedoRange};
 use millrace_engine::wal::replay::{self, RedoRecord};
+use millrace_formats::record::batch::{BatchHeader, stamp_leader};
+use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
+use millrace_formats::record::layout::HEADER_BYTES;
+use millrace_formats::types::{Offset, TopicPartition, Uuid};
+use millrace_io::memory::align_up;
+use millrace_io::{Env, File, OpenMode};
+use millrace_metadata::cleaner_settings::CleanerLimits;
+use millrace_metadata::topic_config::TopicConfig;
 
 pub const LOG_DIR: &str = "/d";
 pub const PARTITION: TopicPartition = TopicPartition { topic_id: Uuid(0x1234_5678), partition: 0 };
@@ -71,7 +70,7 @@ pub fn settings(was_clean: bool) -> StorageSettings {
 }
 
 /// Runs a job and returns its events.
-pub async fn run_job(storage: &Storage<SimEnv>, job: Job) -> Vec<Event> {
+pub async fn run_job(storage: &Storage, job: Job) -> Vec<Event> {
     let events = RefCell::new(Vec::new());
     storage.run(job, &|event| events.borrow_mut().push(event)).await;
     events.into_inner()
@@ -94,19 +93,19 @@ pub fn open_job(leader_epoch: i32, redo: Vec<RedoRecord>, segment_bytes: i32) ->
     }))
 }
 
-pub async fn open(storage: &Storage<SimEnv>, job: Job) -> Result<RecoveredLog, StorageError> {
+pub async fn open(storage: &Storage, job: Job) -> Result<RecoveredLog, StorageError> {
     match run_job(storage, job).await.pop() {
         Some(Event::Opened { result, .. }) => result.map(|recovered| *recovered),
         other => panic!("{other:?}"),
     }
 }
 
-pub fn clock(env: &SimEnv) -> Clock {
+pub fn clock(env: &Env) -> Clock {
     Clock { monotonic: env.now(), wall_ms: env.wall_ms() }
 }
 
 /// Returns bytes that differ between calls and between positions.
-fn random_bytes(env: &SimEnv, len: usize) -> Vec<u8> {
+fn random_bytes(env: &Env, len: usize) -> Vec<u8> {
     let mut bytes = vec![0; len];
     let (step, mut word) = (env.random() | 1, 0_u64);
     for chunk in bytes.chunks_mut(size_of::<u64>()) {
@@ -118,13 +117,13 @@ fn random_bytes(env: &SimEnv, len: usize) -> Vec<u8> {
 
 /// Returns a batch of `records` records with `bytes` bytes each. `producer` is the id and the next sequence
 /// of an idempotent producer.
-pub fn batch(env: &SimEnv, records: usize, bytes: usize, producer: Option<(i64, i32)>) -> Bytes {
+pub fn batch(env: &Env, records: usize, bytes: usize, producer: Option<(i64, i32)>) -> Bytes {
     batch_of_keys(env, &vec!["key".to_owned(); records], bytes, producer)
 }
 
 /// Returns a batch with a record for each key, as [`batch`] does.
 pub fn batch_of_keys(
-    env: &SimEnv,
+    env: &Env,
     keys: &[String],
     bytes: usize,
     producer: Option<(i64, i32)>,
@@ -174,8 +173,8 @@ impl Model {
 }
 
 pub struct TestShard {
-    pub env: SimEnv,
-    pub storage: Storage<SimEnv>,
+    pub env: Env,
+    pub storage: Storage,
     pub partition: Partition<()>,
     pub wal: Wal,
     pub model: Rc<RefCell<Model>>,
@@ -190,7 +189,7 @@ pub struct TestShard {
 impl TestShard {
     /// Recovers the partition from disk, and then replaces the WAL files.
     pub async fn start(
-        env: SimEnv,
+        env: Env,
         settings: StorageSettings,
         model: Rc<RefCell<Model>>,
         leader_epoch: i32,
@@ -237,7 +236,7 @@ impl TestShard {
             model,
             events,
             committing_to,
-            direct_bytes: DIRECT_APPEND_BYTES_MAX,
+            direct_bytes: DIRECT_APPEND_BYTES_MAX.get(),
             failures,
             segment_bytes,
         })
@@ -325,7 +324,7 @@ impl TestShard {
     pub fn append(&mut self, records: &Bytes) {
         let pool = Arc::clone(self.env.pool());
         let rules = produce_rules(&config(self.segment_bytes), false, true);
-        let rules = millrace_engine::record::validate::ProduceRules {
+        let rules = millrace_formats::record::validate::ProduceRules {
             batch_bytes_max: usize::MAX,
             ..rules
         };
@@ -524,14 +523,14 @@ pub fn split_batches(bytes: &Bytes) -> Vec<(Offset, Offset, Bytes)> {
     out
 }
 
-pub async fn file_bytes(env: &SimEnv, path: &Path) -> Vec<u8> {
+pub async fn file_bytes(env: &Env, path: &Path) -> Vec<u8> {
     let file = env.open(path, OpenMode::ReadOnly).await.unwrap();
     let size = file.size().await.unwrap();
     file.read_at(0, align_up(size) as usize).await.unwrap().to_vec()
 }
 
 /// Overwrites bytes of a file durably.
-pub async fn overwrite(env: &SimEnv, path: &Path, at: usize, new: &[u8]) {
+pub async fn overwrite(env: &Env, path: &Path, at: usize, new: &[u8]) {
     let mut bytes = file_bytes(env, path).await;
     let size = bytes.len();
     bytes[at..at + new.len()].copy_from_slice(new);
@@ -544,7 +543,7 @@ pub async fn overwrite(env: &SimEnv, path: &Path, at: usize, new: &[u8]) {
     file.sync_data().await.unwrap();
 }
 
-pub async fn file_names(env: &SimEnv, dir: &Path) -> Vec<String> {
+pub async fn file_names(env: &Env, dir: &Path) -> Vec<String> {
     env.list_dir(dir).await.unwrap().into_iter().map(|entry| entry.name).collect()
 }
 

@@ -2,17 +2,17 @@
 
 use std::path::Path;
 
-use millrace_engine::coordinator::to_batch;
-use millrace_engine::group::call::{
+use millrace_coordinators::coordinator::to_batch;
+use millrace_coordinators::group::call::{
     OffsetCommitCall, OffsetCommitPartition, OffsetCommitTopic, OffsetFetchCall,
 };
-use millrace_engine::group::record::{StoredOffset, offset_record};
-use millrace_engine::group::{GroupCall, GroupReply};
-use millrace_engine::metadata::record;
+use millrace_coordinators::group::record::{StoredOffset, offset_record};
+use millrace_coordinators::group::{GroupCall, GroupReply};
 use millrace_engine::shard::call::{CallGroup, Reply};
 use millrace_engine::shard::event::{Event, Job, StorageError};
 use millrace_engine::shard::log_dir_moves::{AbandonMove, ContinueMove, CopiedLog, MovePartition};
-use millrace_engine::types::{NodeId, Offset, TopicId};
+use millrace_formats::types::{NodeId, Offset, TopicId};
+use millrace_metadata::record;
 
 use crate::shard::harness::{
     TestShard, empty_log, io_error, partition, partition_record, topic_record,

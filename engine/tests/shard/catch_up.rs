@@ -1,10 +1,10 @@
 //! When a follower fetches again: far behind its leader, and in sync.
 
 use bytes::Bytes;
-use millrace_engine::limits::CATCH_UP_UNWRITTEN_BYTES_MAX;
+use millrace_base::limits::CATCH_UP_UNWRITTEN_BYTES_MAX;
 use millrace_engine::shard::call::{Fetched, Replicate, ReplicateItem, Reply};
 use millrace_engine::shard::event::{Job, WritePriority};
-use millrace_engine::types::Offset;
+use millrace_formats::types::Offset;
 
 use crate::shard::harness::{TestShard, batch, partition};
 
@@ -28,7 +28,7 @@ fn replicate_from(
     log_start_offset: Offset,
     high_watermark: Offset,
 ) -> bool {
-    let records = stored_batch(CATCH_UP_UNWRITTEN_BYTES_MAX as usize / 4, offset);
+    let records = stored_batch(CATCH_UP_UNWRITTEN_BYTES_MAX.get() as usize / 4, offset);
     let fetched = Fetched::Records { offset, records, high_watermark, log_start_offset };
     let items = vec![ReplicateItem { partition: partition(0), leader_epoch: 1, fetched }];
     shard.call(1, 1, Replicate { items });
@@ -56,8 +56,10 @@ fn follower_fetches_ahead_of_its_disk_only_while_it_is_behind_and_within_a_limit
 
 #[test]
 fn follower_waits_for_its_disk_before_memory_is_full() {
-    let mut shard =
-        TestShard::with_opening_partitions(1, CATCH_UP_UNWRITTEN_BYTES_MAX as usize / 100 * 55);
+    let mut shard = TestShard::with_opening_partitions(
+        1,
+        CATCH_UP_UNWRITTEN_BYTES_MAX.get() as usize / 100 * 55,
+    );
     shard.open(0, 0);
     shard.apply_leader(1, 2, 1);
     assert_eq!([0, 1].map(|offset| replicate(&mut shard, offset, 5)), [true, false]);

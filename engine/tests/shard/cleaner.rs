@@ -2,8 +2,8 @@
 
 use millrace_engine::log::segment::SealedSegment;
 use millrace_engine::shard::event::{CompactionSummary, Event, StorageError};
-use millrace_engine::topic_config::TopicConfig;
-use millrace_engine::types::Offset;
+use millrace_formats::types::Offset;
+use millrace_metadata::topic_config::TopicConfig;
 
 use crate::shard::harness::{TestShard, empty_log, partition};
 

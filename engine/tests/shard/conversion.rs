@@ -1,12 +1,12 @@
 //! Appends to topics whose compression differs from that of the producer.
 
 use millrace_engine::partition::AppendError;
-use millrace_engine::record::batch::BatchHeader;
-use millrace_engine::record::convert::convert_produce;
-use millrace_engine::record::validate::{BatchValidationError, InvalidBatchReason};
 use millrace_engine::shard::call::{Acks, Append, AppendItem, AppendOrigin};
 use millrace_engine::shard::event::{ConvertedBatch, Event};
-use millrace_engine::topic_config::{TopicCompression, TopicConfig};
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::record::convert::convert_produce;
+use millrace_formats::record::validate::{BatchValidationError, InvalidBatchReason};
+use millrace_metadata::topic_config::{TopicCompression, TopicConfig};
 
 use crate::shard::harness::{TestShard, batch, partition};
 

@@ -4,8 +4,8 @@ use millrace_engine::log::segment::SealedSegment;
 use millrace_engine::shard::call::{Isolation, Read, ReadError, ReadItem, ReadPart, Reader, Reply};
 use millrace_engine::shard::event::{DiskRecords, Event, Job};
 use millrace_engine::subscriptions::{AwaitedLog, DelayedFetch};
-use millrace_engine::topic_config::TopicConfig;
-use millrace_engine::types::Offset;
+use millrace_formats::types::Offset;
+use millrace_metadata::topic_config::TopicConfig;
 
 use crate::shard::harness::{TestShard, batch, empty_log, partition};
 

@@ -6,19 +6,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_engine::coordinator::Token;
-use millrace_engine::group::GroupConfig;
-use millrace_engine::memory::Pool;
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::broker_config::FixedBrokerConfig;
-use millrace_engine::metadata::delta::MetadataUpdate;
-use millrace_engine::metadata::image::Provenance;
-use millrace_engine::metadata::image_builder::ImageBuilder;
-use millrace_engine::metadata::placement::LogDirs;
-use millrace_engine::metadata::record::{self, MetadataRecord};
+use millrace_base::typed_call::TypedCall;
+use millrace_coordinators::coordinator::Token;
+use millrace_coordinators::group::GroupConfig;
+use millrace_coordinators::share::coordinator::ShareCoordinatorConfig;
+use millrace_coordinators::transaction::TransactionConfig;
 use millrace_engine::partition::append::Clock;
 use millrace_engine::partition::{AppendError, RecoveredLog};
-use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
 use millrace_engine::shard::call::{
     Acks, Append, AppendItem, AppendOrigin, AppendReply, Appended, ApplyMetadata, Call, Caller,
     Reply,
@@ -28,12 +22,18 @@ use millrace_engine::shard::event::{
 };
 use millrace_engine::shard::scrub::ScrubSettings;
 use millrace_engine::shard::{CommitStrategy, RecoveredState, Shard, ShardSettings};
-use millrace_engine::share::coordinator::ShareCoordinatorConfig;
 use millrace_engine::subscriptions::{Publisher, Subscriptions};
-use millrace_engine::topic_config::TopicConfig;
-use millrace_engine::transaction::TransactionConfig;
-use millrace_engine::typed_call::TypedCall;
-use millrace_engine::types::{Nanos, Offset, TopicPartition, Uuid};
+use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
+use millrace_formats::types::{Nanos, Offset, TopicPartition, Uuid};
+use millrace_io::memory::Pool;
+use millrace_metadata::MetadataImage;
+use millrace_metadata::broker_config::FixedBrokerConfig;
+use millrace_metadata::delta::MetadataUpdate;
+use millrace_metadata::image::Provenance;
+use millrace_metadata::image_builder::ImageBuilder;
+use millrace_metadata::placement::LogDirs;
+use millrace_metadata::record::{self, MetadataRecord};
+use millrace_metadata::topic_config::TopicConfig;
 
 const TOPIC: Uuid = Uuid(77);
 

@@ -5,7 +5,6 @@ mod deletions;
 use std::sync::Arc;
 
 use futures_lite::future::{block_on, poll_once};
-use millrace_engine::metadata::record;
 use millrace_engine::partition::{AppendError, RecoveredLog};
 use millrace_engine::shard::RecoveredState;
 use millrace_engine::shard::call::{
@@ -19,8 +18,9 @@ use millrace_engine::shard::in_sync::{
 use millrace_engine::shard::log_state::Audience;
 use millrace_engine::shard::timeline::ReplicationTimes;
 use millrace_engine::subscriptions::Subscriber;
-use millrace_engine::topic_config::TopicConfig;
-use millrace_engine::types::{LogId, Nanos, Offset, Uuid};
+use millrace_formats::types::{LogId, Nanos, Offset, Uuid};
+use millrace_metadata::record;
+use millrace_metadata::topic_config::TopicConfig;
 
 use crate::shard::harness::{TestShard, empty_log, partition, topic_record};
 

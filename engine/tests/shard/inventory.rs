@@ -1,19 +1,19 @@
 //! What monitoring reads from a shard.
 
 use bytes::Bytes;
-use millrace_engine::limits::INVENTORY_SLICE_ITEMS;
+use millrace_base::limits::INVENTORY_SLICE_ITEMS;
 use millrace_engine::log::segment::SealedSegment;
 use millrace_engine::partition::RecoveredLog;
-use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
 use millrace_engine::shard::call::{Acks, Append, AppendItem, AppendOrigin, Reply};
 use millrace_engine::shard::event::Event;
 use millrace_engine::shard::inventory::{EstimateTimestamps, ListPartitions, PartitionStats};
+use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
 
 use crate::shard::harness::{TestShard, empty_log, partition};
 
 #[test]
 fn partitions_are_listed_in_slices() {
-    let partitions = i32::try_from(2 * INVENTORY_SLICE_ITEMS).unwrap();
+    let partitions = i32::try_from(2 * INVENTORY_SLICE_ITEMS.get()).unwrap();
     let mut shard = TestShard::with_opening_partitions(partitions, 64 << 20);
     shard.open(1, 0);
     shard.append(2, 1, &[(0, 10), (0, 10)]);
@@ -26,7 +26,7 @@ fn partitions_are_listed_in_slices() {
         let Some(Reply::ListPartitions(slice)) = shard.replies.remove(&(100 + calls)) else {
             panic!("no reply")
         };
-        assert!(slice.items.len() <= INVENTORY_SLICE_ITEMS);
+        assert!(slice.items.len() <= INVENTORY_SLICE_ITEMS.get());
         found.extend(slice.items);
         after = slice.next;
         if after.is_none() {

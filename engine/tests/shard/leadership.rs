@@ -1,7 +1,5 @@
 //! A partition whose leader changes.
 
-use millrace_engine::metadata::placement::LogDirs;
-use millrace_engine::metadata::record;
 use millrace_engine::partition::AppendError;
 use millrace_engine::shard::RecoveredState;
 use millrace_engine::shard::call::{
@@ -9,7 +7,9 @@ use millrace_engine::shard::call::{
     Read, ReadError, ReadItem, Reader, Reply,
 };
 use millrace_engine::shard::event::{CheckpointFile, Event};
-use millrace_engine::types::{LeaderEpoch, NodeId, Offset, Uuid};
+use millrace_formats::types::{LeaderEpoch, NodeId, Offset, Uuid};
+use millrace_metadata::placement::LogDirs;
+use millrace_metadata::record;
 
 use crate::shard::harness::{TestShard, io_error, partition, partition_record, topic_record};
 

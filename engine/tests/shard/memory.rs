@@ -1,10 +1,10 @@
 //! Which records a shard keeps in memory, and how it frees memory.
 
-use millrace_engine::limits::{
+use millrace_base::limits::{
     CHUNK_BYTES, IDLE_MS, MEMORY_RECLAIM_FLUSHES, TAIL_CACHE_BYTES, UNREAD_MS,
 };
 use millrace_engine::shard::event::Event;
-use millrace_engine::types::Nanos;
+use millrace_formats::types::Nanos;
 
 use crate::shard::fetch::{item, read, read_at};
 use crate::shard::harness::TestShard;
@@ -27,7 +27,8 @@ fn tick(shard: &mut TestShard, at: u64) {
 
 #[test]
 fn only_partitions_with_readers_have_a_large_cache() {
-    let small_cache = TAIL_CACHE_BYTES as usize..=TAIL_CACHE_BYTES as usize + 2 * CHUNK_BYTES;
+    let small_cache =
+        TAIL_CACHE_BYTES.get() as usize..=TAIL_CACHE_BYTES.get() as usize + 2 * CHUNK_BYTES.get();
     let mut shard = TestShard::new(1);
     append_batches(&mut shard, 1, 10);
     assert!(small_cache.contains(&shard.shard.tail_bytes()));
@@ -70,14 +71,18 @@ fn cache_of_an_idle_partition_is_released_despite_readers_if_memory_is_short() {
 fn memory_is_freed_a_few_partitions_at_a_time_unless_it_is_nearly_full() {
     // Each partition takes one of 64 chunks, because its record is too large for a small one.
     for (partitions, flushes) in [(48, 0), (56, MEMORY_RECLAIM_FLUSHES), (57, 57)] {
-        let mut shard = TestShard::with_opening_partitions(partitions, 64 * CHUNK_BYTES);
+        let mut shard = TestShard::with_opening_partitions(partitions, 64 * CHUNK_BYTES.get());
         (0..partitions).for_each(|index| shard.open(0, index));
-        shard.append(0, 1, &Vec::from_iter((0..partitions).map(|index| (index, CHUNK_BYTES / 4))));
+        shard.append(
+            0,
+            1,
+            &Vec::from_iter((0..partitions).map(|index| (index, CHUNK_BYTES.get() / 4))),
+        );
         shard.end_iteration(0);
         shard.complete_oldest_write(0);
         shard.end_iteration(0);
         assert_eq!(shard.pending_writes.len(), flushes, "{partitions} partitions");
         shard.commit_all(0);
-        assert!(shard.shard.tail_bytes() <= 48 * CHUNK_BYTES, "{partitions} partitions");
+        assert!(shard.shard.tail_bytes() <= 48 * CHUNK_BYTES.get(), "{partitions} partitions");
     }
 }

@@ -1,12 +1,12 @@
 //! Retention, as the shard schedules it.
 
-use millrace_engine::limits::ROLLED_SEGMENT_CHECK_MS;
-use millrace_engine::metadata::broker_config::RETENTION_SUSPENDED;
+use millrace_base::limits::ROLLED_SEGMENT_CHECK_MS;
 use millrace_engine::partition::AppendError;
 use millrace_engine::shard::call::{Isolation, ListOffsets, OffsetQuery, OffsetSpec, Reply};
 use millrace_engine::shard::event::Event;
-use millrace_engine::topic_config::TopicConfig;
-use millrace_engine::types::Nanos;
+use millrace_formats::types::Nanos;
+use millrace_metadata::broker_config::RETENTION_SUSPENDED;
+use millrace_metadata::topic_config::TopicConfig;
 
 use crate::shard::harness::{TestShard, partition};
 

@@ -1,10 +1,10 @@
 //! A share coordinator whose log has a follower.
 
-use millrace_engine::metadata::record::{self, MetadataRecord};
+use millrace_coordinators::share::coordinator::{StateCall, StateOperation};
+use millrace_coordinators::share::state::ShareKey;
 use millrace_engine::shard::call::{CallShare, CoordinatorError, Reply};
 use millrace_engine::shard::event::Event;
-use millrace_engine::share::coordinator::{StateCall, StateOperation};
-use millrace_engine::share::state::ShareKey;
+use millrace_metadata::record::{self, MetadataRecord};
 
 use crate::shard::harness::{TestShard, partition, partition_record};
 

@@ -1,14 +1,14 @@
 //! The stage times that a shard reports with its replies to appends.
 
 use bytes::Bytes;
-use millrace_engine::coordinator::Token;
-use millrace_engine::limits::DIRECT_APPEND_BYTES_MAX;
+use millrace_base::limits::DIRECT_APPEND_BYTES_MAX;
+use millrace_coordinators::coordinator::Token;
 use millrace_engine::shard::call::{
     Acks, Append, AppendItem, AppendOrigin, AppendReply, Call, Caller, GetStats, Reply,
 };
 use millrace_engine::shard::event::{Effect, Event, Job};
 use millrace_engine::shard::stages::AppendTimes;
-use millrace_engine::types::Nanos;
+use millrace_formats::types::Nanos;
 
 use crate::shard::harness::{TestShard, partition};
 
@@ -67,7 +67,7 @@ fn times_of_all_stages_are_exact() {
 #[test]
 fn the_last_write_of_an_append_determines_its_times() {
     let mut shard = TestShard::new(2);
-    let large = usize::try_from(DIRECT_APPEND_BYTES_MAX).unwrap() - 1_000;
+    let large = usize::try_from(DIRECT_APPEND_BYTES_MAX.get()).unwrap() - 1_000;
     // Partition 0 has enough to write straight to its segment; partition 1 goes through the WAL.
     shard.append(10, 1, &[(0, large), (0, 2_000), (1, 50)]);
     shard.end_iteration(25);

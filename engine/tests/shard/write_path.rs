@@ -2,12 +2,12 @@
 
 use std::collections::VecDeque;
 
-use millrace_engine::limits::{BUSY_DISK_WRITES, URGENT_FLUSH_BYTES};
-use millrace_engine::memory::AlignedSlice;
+use millrace_base::limits::{BUSY_DISK_WRITES, URGENT_FLUSH_BYTES};
 use millrace_engine::partition::commit::SegmentWrite;
 use millrace_engine::shard::event::{Job, WritePriority};
 use millrace_engine::shard::{CommitStrategy, RecoveredState};
-use millrace_engine::types::Uuid;
+use millrace_formats::types::Uuid;
+use millrace_io::memory::AlignedSlice;
 
 use crate::shard::harness::TestShard;
 
@@ -205,7 +205,7 @@ fn mixed_strategy_fills_most_of_a_cloud_volume_with_compressed_batches() {
 #[test]
 fn background_flush_that_falls_behind_is_followed_by_an_urgent_one() {
     let mut shard = TestShard::new(1);
-    for number in 1..=2 * URGENT_FLUSH_BYTES / 10_000 {
+    for number in 1..=2 * URGENT_FLUSH_BYTES.get() / 10_000 {
         shard.append(0, number, &[(0, 10_000)]);
         shard.end_iteration(0);
         shard.pending_writes.sort_by_key(|write| matches!(write, Job::Flush { .. }));

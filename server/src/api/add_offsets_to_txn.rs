@@ -2,10 +2,9 @@
 //!
 //! Adds the partition of `__consumer_offsets` that stores a group to a transaction of the classic protocol.
 
-use millrace_engine::coordinator::ProducerIdAndEpoch;
-use millrace_engine::io::Env;
-use millrace_engine::metadata::controller::topic_name::CONSUMER_OFFSETS;
-use millrace_engine::transaction::call::AddPartitions;
+use millrace_coordinators::coordinator::ProducerIdAndEpoch;
+use millrace_coordinators::transaction::call::AddPartitions;
+use millrace_metadata::controller::topic_name::CONSUMER_OFFSETS;
 
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext, auto_create};
@@ -14,8 +13,8 @@ use crate::fanout::{coordinator_partition, try_call_transaction};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: AddOffsetsToTxnRequest,
 ) -> AddOffsetsToTxnResponse {
@@ -24,8 +23,8 @@ pub(super) async fn handle<E: Env>(
     AddOffsetsToTxnResponse { error_code, ..AddOffsetsToTxnResponse::default() }
 }
 
-async fn add<E: Env>(
-    broker: &Broker<E>,
+async fn add(
+    broker: &Broker,
     context: &RequestContext,
     request: &AddOffsetsToTxnRequest,
 ) -> Result<(), ErrorCode> {

@@ -5,11 +5,10 @@
 
 use std::sync::Arc;
 
-use millrace_engine::coordinator::ProducerIdAndEpoch;
-use millrace_engine::io::Env;
-use millrace_engine::io::join_all::join_all;
-use millrace_engine::metadata::controller::topic_name::is_internal;
-use millrace_engine::transaction::call::{AddPartitions, VerifyPartitions};
+use millrace_coordinators::coordinator::ProducerIdAndEpoch;
+use millrace_coordinators::transaction::call::{AddPartitions, VerifyPartitions};
+use millrace_io::join_all::join_all;
+use millrace_metadata::controller::topic_name::is_internal;
 
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
@@ -23,8 +22,8 @@ use crate::protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnResponseTransaction,
 };
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: AddPartitionsToTxnRequest,
 ) -> AddPartitionsToTxnResponse {
@@ -45,8 +44,8 @@ pub(super) async fn handle<E: Env>(
 }
 
 /// Adds or verifies partitions for their leader, which has authorized the producer.
-pub(super) async fn add_partitions<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn add_partitions(
+    broker: &Broker,
     transaction: &AddPartitionsToTxnRequestTransaction,
 ) -> AddPartitionsToTxnResponseTransaction {
     let errors = add_or_verify(broker, transaction, 2, |_| Ok(())).await;
@@ -56,8 +55,8 @@ pub(super) async fn add_partitions<E: Env>(
     }
 }
 
-async fn add_for_client<E: Env>(
-    broker: &Broker<E>,
+async fn add_for_client(
+    broker: &Broker,
     context: &RequestContext,
     request: AddPartitionsToTxnRequest,
 ) -> Vec<AddPartitionsToTxnResponseTopic> {
@@ -84,8 +83,8 @@ async fn add_for_client<E: Env>(
 }
 
 /// Returns the result of each partition, in the order of the request. If one is refused, none is added.
-async fn add_or_verify<E: Env>(
-    broker: &Broker<E>,
+async fn add_or_verify(
+    broker: &Broker,
     transaction: &AddPartitionsToTxnRequestTransaction,
     transaction_version: i16,
     authorize: impl Fn(&str) -> Result<(), ErrorCode>,

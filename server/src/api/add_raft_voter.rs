@@ -2,19 +2,18 @@
 //!
 //! Makes an observer of the metadata log a voter (KIP-853). A single node answers like a Kafka cluster with a static quorum.
 
-use millrace_engine::io::Env;
+use millrace_config::controller::QUORUM_ENABLE;
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
 use super::forwarding::Forwarded;
 use super::{Broker, RequestContext};
-use crate::config::controller::QUORUM_ENABLE;
 use crate::controller::QuorumController;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: AddRaftVoterRequest,
 ) -> AddRaftVoterResponse {
@@ -25,10 +24,10 @@ pub(super) async fn handle<E: Env>(
 }
 
 /// The controller of this node, if it belongs to a quorum whose voters the client may change.
-pub(super) fn quorum_to_change<'a, E: Env>(
-    broker: &'a Broker<E>,
+pub(super) fn quorum_to_change<'a>(
+    broker: &'a Broker,
     context: &RequestContext,
-) -> Result<&'a QuorumController<E>, ApiError> {
+) -> Result<&'a QuorumController, ApiError> {
     broker.authorize(context, Operation::Alter, Resource::Cluster)?;
     broker.controller.as_deref().ok_or_else(|| {
         let message =

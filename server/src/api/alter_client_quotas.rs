@@ -5,11 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, ToSocketAddrs};
 
-use millrace_engine::io::Env;
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::access::QuotaEntity;
-use millrace_engine::metadata::controller::client_quotas::{AlterClientQuotas, QuotaChanges};
-use millrace_engine::metadata::quota_kind::IP;
+use millrace_metadata::MetadataImage;
+use millrace_metadata::access::QuotaEntity;
+use millrace_metadata::controller::client_quotas::{AlterClientQuotas, QuotaChanges};
+use millrace_metadata::quota_kind::IP;
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
@@ -23,8 +22,8 @@ use crate::protocol::messages::alter_client_quotas::{
 use crate::protocol::messages::describe_client_quotas::ClientQuotaEntity;
 use crate::protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: AlterClientQuotasRequest,
 ) -> AlterClientQuotasResponse {
@@ -58,7 +57,7 @@ pub(super) async fn handle<E: Env>(
 }
 
 /// Like Kafka, accepts an address or a host name that resolves. A stored name stays changeable when it no longer does.
-async fn check_host<E: Env>(broker: &Broker<E>, entity: &QuotaEntity) -> Result<(), ApiError> {
+async fn check_host(broker: &Broker, entity: &QuotaEntity) -> Result<(), ApiError> {
     let Some(Some(host)) = entity.get(IP) else { return Ok(()) };
     if host.parse::<IpAddr>().is_ok() || broker.image().quotas.entities.contains_key(entity) {
         return Ok(());

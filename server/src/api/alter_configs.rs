@@ -3,8 +3,7 @@
 //! Replaces the complete configuration of resources. Deprecated in favor of IncrementalAlterConfigs (KIP-339), which has
 //! the same restrictions.
 
-use millrace_engine::io::Env;
-use millrace_engine::metadata::controller::call::{AlterConfigs, ConfigOp, ResourceValues};
+use millrace_metadata::controller::call::{AlterConfigs, ConfigOp, ResourceValues};
 
 use super::api_error::ApiError;
 use super::incremental_alter_configs::{check_resource, log_changes};
@@ -14,8 +13,8 @@ use crate::protocol::messages::alter_configs::{
 };
 use crate::protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {

@@ -3,10 +3,8 @@
 //! There are no other brokers that partitions could be moved to. Assigning a partition to the broker that it is on
 //! succeeds, as in Kafka.
 
-use millrace_engine::io::Env;
-
-use millrace_engine::metadata::controller::ControllerError;
-use millrace_engine::metadata::controller::call::{PartitionReassignment, ReassignPartitions};
+use millrace_metadata::controller::ControllerError;
+use millrace_metadata::controller::call::{PartitionReassignment, ReassignPartitions};
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
@@ -19,8 +17,8 @@ use crate::protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
 };
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
@@ -41,8 +39,8 @@ pub(super) async fn handle<E: Env>(
     }
 }
 
-async fn reassign<E: Env>(
-    broker: &Broker<E>,
+async fn reassign(
+    broker: &Broker,
     context: &RequestContext,
     request: &AlterPartitionReassignmentsRequest,
 ) -> Result<Vec<Result<(), ControllerError>>, ApiError> {

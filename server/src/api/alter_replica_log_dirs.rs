@@ -7,13 +7,12 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use millrace_engine::codec::Str;
-use millrace_engine::io::Env;
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::preferred_dirs::PreferLogDir;
 use millrace_engine::rpc::{CONTROLLER_SHARD, PendingReply};
 use millrace_engine::shard::log_dir_moves::MovePartition;
-use millrace_engine::types::TopicPartition;
+use millrace_formats::codec::Str;
+use millrace_formats::types::TopicPartition;
+use millrace_metadata::MetadataImage;
+use millrace_metadata::preferred_dirs::PreferLogDir;
 
 use super::authorization::{Operation, Resource};
 use super::describe_log_dirs::absolute_path;
@@ -26,8 +25,8 @@ use crate::protocol::messages::alter_replica_log_dirs::{
 };
 use crate::protocol::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: AlterReplicaLogDirsRequest,
 ) -> AlterReplicaLogDirsResponse {
@@ -73,13 +72,13 @@ pub(super) async fn handle<E: Env>(
     }
 }
 
-fn start_move<E: Env>(broker: &Broker<E>, call: MovePartition) -> PendingReply<E, MovePartition> {
+fn start_move(broker: &Broker, call: MovePartition) -> PendingReply<MovePartition> {
     broker.client.call(broker.client.owner(call.partition), call)
 }
 
 /// Remembers the log directory for the replicas that this broker does not have yet, even if their topic does not exist. The response is
 /// an error nevertheless, after which Kafka's tools try again.
-async fn prefer<E: Env>(broker: &Broker<E>, topic: &AlterReplicaLogDirsRequestTopic, index: usize) {
+async fn prefer(broker: &Broker, topic: &AlterReplicaLogDirsRequestTopic, index: usize) {
     if let Some(log_dir) = broker.client.log_dirs().id(index) {
         let (topic, partitions) = (topic.name.as_str().into(), topic.partitions.clone());
         broker.client.call(CONTROLLER_SHARD, PreferLogDir { topic, partitions, log_dir }).await;
@@ -87,7 +86,7 @@ async fn prefer<E: Env>(broker: &Broker<E>, topic: &AlterReplicaLogDirsRequestTo
 }
 
 /// Finds a log directory, whose path must be spelled as in the response to DescribeLogDirs. Returns its index and its path.
-fn online_log_dir<E: Env>(broker: &Broker<E>, path: &str) -> Result<(usize, Arc<Path>), ErrorCode> {
+fn online_log_dir(broker: &Broker, path: &str) -> Result<(usize, Arc<Path>), ErrorCode> {
     let mut log_dirs = broker.config.log_dirs.iter().enumerate();
     let found = log_dirs.find(|(_, log_dir)| absolute_path(log_dir) == path);
     let (index, log_dir) = found.ok_or(ErrorCode::LogDirNotFound)?;

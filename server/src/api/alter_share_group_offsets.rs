@@ -7,11 +7,10 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use millrace_engine::group::share::call::{ShareAlterOffsetsCall, StartOffsets};
-use millrace_engine::io::Env;
+use millrace_coordinators::group::share::call::{ShareAlterOffsetsCall, StartOffsets};
+use millrace_coordinators::share::state::UNSET_START;
 use millrace_engine::shard::call::Isolation;
-use millrace_engine::share::state::UNSET_START;
-use millrace_engine::types::{TopicId, TopicPartition};
+use millrace_formats::types::{TopicId, TopicPartition};
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
@@ -24,8 +23,8 @@ use crate::protocol::messages::alter_share_group_offsets::{
 };
 use crate::protocol::messages::{AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Rc<Broker<E>>,
+pub(super) async fn handle(
+    broker: &Rc<Broker>,
     context: &RequestContext,
     request: AlterShareGroupOffsetsRequest,
 ) -> AlterShareGroupOffsetsResponse {
@@ -36,8 +35,8 @@ pub(super) async fn handle<E: Env>(
     })
 }
 
-async fn alter<E: Env>(
-    broker: &Rc<Broker<E>>,
+async fn alter(
+    broker: &Rc<Broker>,
     context: &RequestContext,
     request: AlterShareGroupOffsetsRequest,
 ) -> Result<AlterShareGroupOffsetsResponse, ApiError> {
@@ -84,10 +83,7 @@ async fn alter<E: Env>(
 }
 
 /// The errors for offsets that are out of range, or whose range is unknown.
-async fn refusals<E: Env>(
-    broker: &Broker<E>,
-    starts: &StartOffsets,
-) -> BTreeMap<TopicPartition, ApiError> {
+async fn refusals(broker: &Broker, starts: &StartOffsets) -> BTreeMap<TopicPartition, ApiError> {
     // These two are valid in every log, also while it has no leader.
     let doubtful = starts.keys().copied().filter(|id| !matches!(starts[id], UNSET_START | 0));
     let deadline = broker.client.env().now().plus_ms(log_ends::WAIT_MS);

@@ -4,11 +4,10 @@
 
 use std::collections::BTreeSet;
 
-use millrace_engine::io::Env;
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::controller::CALL_RECORDS_MAX;
-use millrace_engine::metadata::controller::scram::AlterScramCredentials;
-use millrace_engine::metadata::record::{RemoveUserScramCredential, UserScramCredential};
+use millrace_metadata::MetadataImage;
+use millrace_metadata::controller::CALL_RECORDS_MAX;
+use millrace_metadata::controller::scram::AlterScramCredentials;
+use millrace_metadata::record::{RemoveUserScramCredential, UserScramCredential};
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
@@ -24,8 +23,8 @@ use crate::protocol::messages::{
 };
 use crate::sasl::scram::ScramHash;
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {

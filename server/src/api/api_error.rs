@@ -1,8 +1,8 @@
 //! The error of one resource in a response: an error code and a message.
 
-use millrace_engine::codec::Str;
-use millrace_engine::metadata::controller::ControllerError;
 use millrace_engine::shard::call::LogDirOffline;
+use millrace_formats::codec::Str;
+use millrace_metadata::controller::ControllerError;
 
 use crate::error_mapping::ToErrorCode;
 use crate::protocol::ErrorCode;

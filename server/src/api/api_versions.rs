@@ -5,10 +5,9 @@
 //! minimum version is 0 are omitted (KAFKA-17011). In a cluster, the versions of requests that the controllers process are limited to those
 //! that the controllers support.
 
-use millrace_engine::codec::{Message, Writer};
-use millrace_engine::io::Env;
-use millrace_engine::metadata::bootstrap::feature_ranges;
-use millrace_engine::metadata::features::KRAFT_VERSION;
+use millrace_formats::codec::{Message, Writer};
+use millrace_metadata::bootstrap::feature_ranges;
+use millrace_metadata::features::KRAFT_VERSION;
 
 use super::stage::Stage;
 use super::{
@@ -22,8 +21,8 @@ use crate::protocol::messages::api_versions::{
 };
 use crate::protocol::{ApiKey, ErrorCode};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: ApiVersionsRequest,
 ) -> ApiVersionsResponse {
@@ -85,8 +84,8 @@ pub(super) async fn handle<E: Env>(
 }
 
 /// A client that expects another node has outdated metadata, and has to bootstrap again (KIP-1242).
-fn check<E: Env>(
-    broker: &Broker<E>,
+fn check(
+    broker: &Broker,
     context: &RequestContext,
     request: &ApiVersionsRequest,
 ) -> Result<(), ErrorCode> {

@@ -9,21 +9,19 @@ mod administrative;
 mod audit;
 mod standard;
 
-pub(super) use administrative::audited;
-pub(super) use audit::AuditLog;
-pub(super) use standard::Grants;
-
 use std::sync::Arc;
 
-use millrace_engine::io::Env;
-use millrace_engine::metadata::acl;
-use millrace_engine::metadata::configs::ResourceKind;
-use millrace_engine::metadata::record::AccessControlEntry;
+pub(super) use administrative::audited;
+pub(super) use audit::AuditLog;
+use millrace_config::BrokerConfig;
+use millrace_config::sasl::Users;
 use millrace_engine::rpc::ShardClient;
+use millrace_metadata::acl;
+use millrace_metadata::configs::ResourceKind;
+use millrace_metadata::record::AccessControlEntry;
+pub(super) use standard::Grants;
 
 use super::{Broker, Peer, RequestContext, on_controller, permissions};
-use crate::config::BrokerConfig;
-use crate::config::sasl::Users;
 use crate::protocol::{ApiKey, ErrorCode};
 use crate::sasl::as_java_reads;
 
@@ -110,8 +108,8 @@ pub trait Authorizer {
 }
 
 /// The authorizer of `authorizer.class.name` for the shard of `client`.
-pub(super) fn configured_authorizer<E: Env>(
-    client: &ShardClient<E>,
+pub(super) fn configured_authorizer(
+    client: &ShardClient,
     config: &BrokerConfig,
 ) -> Option<Box<dyn Authorizer>> {
     let mut own = config.authorizer.clone()?;
@@ -178,7 +176,7 @@ impl<'a> Resource<'a> {
     }
 }
 
-impl<E: Env> Broker<E> {
+impl Broker {
     /// Checks that the client may perform `operation` on `resource`. A denial is counted and goes to the audit log.
     ///
     /// # Errors

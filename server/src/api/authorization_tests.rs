@@ -10,14 +10,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::rc::Rc;
 
+use millrace_formats::codec::{Records, Str};
+use millrace_formats::types::{Nanos, Uuid};
+use millrace_metadata::group_config::DEAD_LETTER_TOPIC;
+
 use super::*;
 use crate::api::{RequestError, SERVED, dispatch, simulated_broker};
 use crate::protocol::ApiKey;
 use crate::protocol::frame::{SIZE_BYTES, request_frame};
 use crate::protocol::messages::{self as m, Request};
-use millrace_engine::codec::{Records, Str};
-use millrace_engine::metadata::group_config::DEAD_LETTER_TOPIC;
-use millrace_engine::types::{Nanos, Uuid};
 
 const TOPIC: &str = "orders";
 const GROUP: &str = "billing";
@@ -418,7 +419,7 @@ async fn check_share_coordinator(client: &Client, seen: &mut CheckedPermissions)
 
 /// Sends the requests that write to partitions in transactions.
 async fn check_transactional_writes(client: &Client, seen: &mut CheckedPermissions) {
-    use millrace_engine::record::builder::{BatchOptions, single_record};
+    use millrace_formats::record::builder::{BatchOptions, single_record};
     let options = BatchOptions { producer_id: 1, transactional: true, ..Default::default() };
     let mut topic_data = produce().topic_data;
     topic_data[0].partition_data[0].records =

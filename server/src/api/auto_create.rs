@@ -4,14 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::rc::Rc;
 
-use millrace_engine::io::Env;
-use millrace_engine::metadata::controller::ControllerError;
-use millrace_engine::metadata::controller::call::{CreateTopics, NewTopic};
-use millrace_engine::metadata::controller::internal_topics::{self, InternalTopicConfig};
-use millrace_engine::metadata::controller::topic_name::{
+use millrace_formats::types::Nanos;
+use millrace_metadata::controller::ControllerError;
+use millrace_metadata::controller::call::{CreateTopics, NewTopic};
+use millrace_metadata::controller::internal_topics::{self, InternalTopicConfig};
+use millrace_metadata::controller::topic_name::{
     CONSUMER_OFFSETS, REMOTE_LOG_METADATA, SHARE_GROUP_STATE, TRANSACTION_STATE,
 };
-use millrace_engine::types::Nanos;
 
 use super::api_error::shortened;
 use super::create_topics::log_created_topic;
@@ -57,11 +56,7 @@ pub(super) struct Creations {
 }
 
 /// Creates topics. The future completes when this shard knows them, or when the creation has failed.
-async fn create<E: Env>(
-    broker: &Broker<E>,
-    creator: Creator<'_>,
-    topics: Vec<NewTopic>,
-) -> Failures {
+async fn create(broker: &Broker, creator: Creator<'_>, topics: Vec<NewTopic>) -> Failures {
     let names: Vec<_> = topics.iter().map(|topic| topic.name.clone()).collect();
     let result = match &broker.controllers {
         Some(controllers) => create_in_cluster(broker, controllers, creator, topics).await,
@@ -76,28 +71,21 @@ async fn create<E: Env>(
 }
 
 /// Creates an internal topic, unless it exists.
-pub(super) async fn create_if_missing<E: Env>(
-    broker: &Broker<E>,
-    context: &RequestContext,
-    name: &str,
-) {
+pub(super) async fn create_if_missing(broker: &Broker, context: &RequestContext, name: &str) {
     if broker.image().topics.by_name(name).is_none() {
         create(broker, Creator::Broker(Some(context)), vec![new_topic(broker, name)]).await;
     }
 }
 
 /// Creates a topic that the broker itself needs, or returns why it cannot. It is no error if the topic exists.
-pub(crate) async fn create_for_broker<E: Env>(
-    broker: &Broker<E>,
-    topic: NewTopic,
-) -> Result<(), String> {
+pub(crate) async fn create_for_broker(broker: &Broker, topic: NewTopic) -> Result<(), String> {
     let failure = create(broker, Creator::Broker(None), vec![topic]).await.pop();
     failure.map_or(Ok(()), |(_, reason)| Err(reason))
 }
 
-async fn create_in_cluster<E: Env>(
-    broker: &Broker<E>,
-    controllers: &Controllers<E>,
+async fn create_in_cluster(
+    broker: &Broker,
+    controllers: &Controllers,
     creator: Creator<'_>,
     topics: Vec<NewTopic>,
 ) -> Result<Failures, String> {
@@ -144,8 +132,8 @@ async fn create_in_cluster<E: Env>(
     Ok(failures)
 }
 
-async fn create_in_single_node<E: Env>(
-    broker: &Broker<E>,
+async fn create_in_single_node(
+    broker: &Broker,
     creator: Creator<'_>,
     mut topics: Vec<NewTopic>,
 ) -> Result<Failures, String> {
@@ -174,8 +162,8 @@ async fn create_in_single_node<E: Env>(
 }
 
 /// Starts to create topics with the default settings.
-pub(super) fn create_in_background<E: Env>(
-    broker: &Rc<Broker<E>>,
+pub(super) fn create_in_background(
+    broker: &Rc<Broker>,
     context: &RequestContext,
     names: BTreeSet<String>,
 ) {
@@ -183,8 +171,8 @@ pub(super) fn create_in_background<E: Env>(
 }
 
 /// Starts to create topics with the permissions of the client, except those that an earlier request to this shard is creating.
-pub(super) fn start_creation<E: Env>(
-    broker: &Rc<Broker<E>>,
+pub(super) fn start_creation(
+    broker: &Rc<Broker>,
     context: &RequestContext,
     mut topics: Vec<NewTopic>,
 ) {
@@ -206,14 +194,14 @@ pub(super) fn start_creation<E: Env>(
 }
 
 /// Why this shard has just failed to create a topic in the background.
-pub(super) fn recent_failure<E: Env>(broker: &Broker<E>, name: &str) -> Option<String> {
+pub(super) fn recent_failure(broker: &Broker, name: &str) -> Option<String> {
     let creations = broker.creations.borrow();
     let (reason, until) = creations.failed.get(name)?;
     (broker.client.env().now() < *until).then(|| reason.clone())
 }
 
 /// A topic with the settings that the broker has for its name.
-pub(super) fn new_topic<E: Env>(broker: &Broker<E>, name: &str) -> NewTopic {
+pub(super) fn new_topic(broker: &Broker, name: &str) -> NewTopic {
     let fitted = |topic: InternalTopicConfig| {
         let wanted = u32::from(topic.replication_factor.unsigned_abs());
         InternalTopicConfig { replication_factor: replication_factor(broker, wanted), ..topic }
@@ -231,7 +219,7 @@ pub(super) fn new_topic<E: Env>(broker: &Broker<E>, name: &str) -> NewTopic {
     }
 }
 
-fn ordinary_topic<E: Env>(broker: &Broker<E>, name: &str) -> NewTopic {
+fn ordinary_topic(broker: &Broker, name: &str) -> NewTopic {
     // A client may ask for it before the broker has created it.
     if let Some(topic) = broker.config.startup_topics.iter().find(|topic| topic.name == name) {
         return topic.clone();
@@ -249,7 +237,7 @@ fn ordinary_topic<E: Env>(broker: &Broker<E>, name: &str) -> NewTopic {
 }
 
 /// The replication factor of an internal topic.
-fn replication_factor<E: Env>(broker: &Broker<E>, wanted: u32) -> i16 {
+fn replication_factor(broker: &Broker, wanted: u32) -> i16 {
     // Like Kafka, a cluster creates the topic only when there are enough brokers.
     let brokers = match broker.controllers {
         Some(_) => usize::MAX,
@@ -259,7 +247,7 @@ fn replication_factor<E: Env>(broker: &Broker<E>, wanted: u32) -> i16 {
 }
 
 /// `__consumer_offsets`, as configured by `offsets.topic.*`.
-fn consumer_offsets<E: Env>(broker: &Broker<E>) -> NewTopic {
+fn consumer_offsets(broker: &Broker) -> NewTopic {
     let offsets = &broker.config.offsets;
     internal_topics::consumer_offsets(&InternalTopicConfig {
         partitions: i32::try_from(offsets.topic_partitions).unwrap_or(i32::MAX),

@@ -5,15 +5,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use millrace_engine::codec::Reader;
-use millrace_engine::io::Env;
+use millrace_config::container::APACHE_CLUSTER_ID;
+use millrace_config::controller::identifies_clients;
+use millrace_formats::codec::Reader;
 
 use super::api_error::ApiError;
 use super::describe_cluster::{CONTROLLERS, check_endpoint_type, error_response};
 use super::{Broker, RequestContext, RequestError, ResponseFuture, decode_body, respond};
 use crate::cluster::connection::NodeConnection;
-use crate::config::container::APACHE_CLUSTER_ID;
-use crate::config::controller::identifies_clients;
 use crate::protocol::messages::{
     DescribeClusterRequest, DescribeClusterResponse, FetchRequest, FetchResponse,
 };
@@ -35,8 +34,8 @@ const NEEDS_ID: &str = "a broker without a login can join a single node with top
                         storage format, millrace.cluster.id or CLUSTER_ID";
 
 /// Starts to process a request, and sets `join_request` if it is that of a broker that may join.
-pub(super) fn dispatch<E: Env>(
-    broker: &Rc<Broker<E>>,
+pub(super) fn dispatch(
+    broker: &Rc<Broker>,
     join_request: &Arc<AtomicBool>,
     context: RequestContext,
     reader: Reader,
@@ -56,12 +55,12 @@ pub(super) fn dispatch<E: Env>(
                 // The broker tries again until the quorum runs.
                 let error_code = refusal.unwrap_or(ErrorCode::BrokerNotAvailable).code();
                 let response = FetchResponse { error_code, ..Default::default() };
-                respond::<E, FetchRequest>(&broker, &context, response)
+                respond::<FetchRequest>(&broker, &context, response)
             }))
         }
         ApiKey::DescribeCluster => {
             let response = describe(broker, &context, &decode_body(&context.header, reader)?);
-            Ok(Box::pin(ready(respond::<E, DescribeClusterRequest>(broker, &context, response))))
+            Ok(Box::pin(ready(respond::<DescribeClusterRequest>(broker, &context, response))))
         }
         api if SERVED.contains(&api) => super::handle(Rc::clone(broker), context, reader),
         api => Err(RequestError::UnsupportedApi(api)),
@@ -70,7 +69,7 @@ pub(super) fn dispatch<E: Env>(
 
 /// Tries the addresses, the login and the permission without which the node's own broker could not start in a quorum. A single node has
 /// never needed them.
-async fn reach_own_listener<E: Env>(broker: &Broker<E>) -> Result<(), String> {
+async fn reach_own_listener(broker: &Broker) -> Result<(), String> {
     let (Some(cluster), Some(own)) = (&broker.config.cluster, &broker.config.controller) else {
         return Ok(());
     };
@@ -93,11 +92,7 @@ async fn reach_own_listener<E: Env>(broker: &Broker<E>) -> Result<(), String> {
 }
 
 /// Why this fetch is no reason to become a quorum, which cannot be undone.
-fn refusal<E: Env>(
-    broker: &Broker<E>,
-    context: &RequestContext,
-    request: &FetchRequest,
-) -> Option<ErrorCode> {
+fn refusal(broker: &Broker, context: &RequestContext, request: &FetchRequest) -> Option<ErrorCode> {
     let id = request.replica_id.max(request.replica_state.replica_id);
     let mut partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
     // An unknown broker that has metadata has them from another log, perhaps from a volume that this node has lost.
@@ -116,7 +111,7 @@ fn refusal<E: Env>(
 
 /// Whether a broker that lacks the cluster id may have reached this node by mistake, and would change a node that is in use. Kafka's
 /// brokers always need the id, which Apache's image has a default for. This is no protection against intent: any client can read the id.
-fn may_be_stray<E: Env>(broker: &Broker<E>, context: &RequestContext) -> bool {
+fn may_be_stray(broker: &Broker, context: &RequestContext) -> bool {
     let mut listeners = broker.config.controller.iter().flat_map(|it| &it.listeners);
     context.header.client_id.as_deref() != Some(CLIENT_ID)
         && !listeners.all(|it| identifies_clients(&broker.config, it))
@@ -125,8 +120,8 @@ fn may_be_stray<E: Env>(broker: &Broker<E>, context: &RequestContext) -> bool {
 }
 
 /// Tells a new broker the cluster id.
-fn describe<E: Env>(
-    broker: &Broker<E>,
+fn describe(
+    broker: &Broker,
     context: &RequestContext,
     request: &DescribeClusterRequest,
 ) -> DescribeClusterResponse {

@@ -2,7 +2,6 @@
 
 use std::rc::Rc;
 
-use millrace_engine::io::Env;
 use millrace_engine::shard::call::GetStats;
 
 use super::{Broker, trends};
@@ -13,8 +12,8 @@ const GROUP_MEMORY_PERCENT_MAX: usize = 80;
 /// Returns the conditions that only the admin port knows.
 pub(crate) type NodeConditions = Box<dyn Fn() -> Option<Vec<String>>>;
 
-/// A line `name=detail` for each problem. `tools/admin/src/health/conditions.rs` turns the names into findings.
-pub(super) async fn describe<E: Env>(broker: &Rc<Broker<E>>) -> String {
+/// A line `name=detail` for each problem. `server/admin/src/health/conditions.rs` turns the names into findings.
+pub(super) async fn describe(broker: &Rc<Broker>) -> String {
     let client = &broker.client;
     let calls: Vec<_> = (0..client.shards()).map(|shard| client.call(shard, GetStats)).collect();
     let (mut failed, mut corrupt, mut lost, mut group_bytes) = (0, 0, 0, 0);

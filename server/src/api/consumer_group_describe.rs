@@ -3,10 +3,9 @@
 //! Describes the epochs, members and assignments of consumer groups (KIP-848). A classic group has the error `GROUP_ID_NOT_FOUND`,
 //! after which clients try DescribeGroups. A group with partitions of a topic that the client may not describe is not shown.
 
-use millrace_engine::codec::Str;
-use millrace_engine::group::consumer::call::{ConsumerDescribeCall, DescribedConsumer};
-use millrace_engine::io::Env;
-use millrace_engine::metadata::MetadataImage;
+use millrace_coordinators::group::consumer::call::{ConsumerDescribeCall, DescribedConsumer};
+use millrace_formats::codec::Str;
+use millrace_metadata::MetadataImage;
 
 use super::api_error::ApiError;
 use super::epoch_groups::{self, CONSUMER, authorize_assignments, described_assignment};
@@ -16,8 +15,8 @@ use crate::protocol::messages::consumer_group_describe::{
 };
 use crate::protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
@@ -34,8 +33,8 @@ pub(super) async fn handle<E: Env>(
     ConsumerGroupDescribeResponse { groups: groups.collect(), ..Default::default() }
 }
 
-async fn describe<E: Env>(
-    broker: &Broker<E>,
+async fn describe(
+    broker: &Broker,
     context: &RequestContext,
     group_id: &str,
 ) -> Result<ConsumerGroupDescribeResponseGroup, ApiError> {

@@ -8,13 +8,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use millrace_engine::group::assignor::{Assignment, Assignor};
-use millrace_engine::group::consumer::call::{ConsumerHeartbeatCall, ResolvePatternsCall};
-use millrace_engine::group::epochs::{JOIN_EPOCH, STATIC_LEAVE_EPOCH};
-use millrace_engine::io::Env;
-use millrace_engine::metadata::topics::Topics;
-use millrace_engine::text::pattern::NamePattern;
-use millrace_engine::types::Uuid;
+use millrace_coordinators::group::assignor::{Assignment, Assignor};
+use millrace_coordinators::group::consumer::call::{ConsumerHeartbeatCall, ResolvePatternsCall};
+use millrace_coordinators::group::epochs::{JOIN_EPOCH, STATIC_LEAVE_EPOCH};
+use millrace_formats::text::pattern::NamePattern;
+use millrace_formats::types::Uuid;
+use millrace_metadata::topics::Topics;
 
 use super::api_error::{ApiError, shortened};
 use super::authorization::{Operation, Resource};
@@ -27,8 +26,8 @@ use crate::protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHear
 /// How much matching one job does, in the unit of [`NamePattern::cost`]. Other jobs of the helper thread run in between.
 const JOB_COST_MAX: usize = 2_000_000;
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: ConsumerGroupHeartbeatRequest,
 ) -> ConsumerGroupHeartbeatResponse {
@@ -41,8 +40,8 @@ pub(super) async fn handle<E: Env>(
     })
 }
 
-async fn heartbeat<E: Env>(
-    broker: &Broker<E>,
+async fn heartbeat(
+    broker: &Broker,
     context: &RequestContext,
     request: ConsumerGroupHeartbeatRequest,
 ) -> Result<ConsumerGroupHeartbeatResponse, ApiError> {
@@ -145,7 +144,7 @@ fn heartbeat_call(
     }
 }
 
-async fn compile<E: Env>(broker: &Broker<E>, expression: &str) -> Result<NamePattern, ApiError> {
+async fn compile(broker: &Broker, expression: &str) -> Result<NamePattern, ApiError> {
     let owned = expression.to_owned();
     let compiled =
         broker.client.env().compute_for_client(move || NamePattern::compile(&owned)).await;
@@ -161,8 +160,8 @@ async fn compile<E: Env>(broker: &Broker<E>, expression: &str) -> Result<NamePat
 
 /// Sends the coordinator the topics that match each expression and that this client may describe. If that fails, the coordinator
 /// asks again.
-async fn resolve_patterns<E: Env>(
-    broker: &Broker<E>,
+async fn resolve_patterns(
+    broker: &Broker,
     context: &RequestContext,
     group_id: &str,
     expressions: Vec<String>,
@@ -195,8 +194,8 @@ async fn resolve_patterns<E: Env>(
 }
 
 /// Returns none if the helper thread cannot run.
-async fn matching_topics<E: Env>(
-    broker: &Broker<E>,
+async fn matching_topics(
+    broker: &Broker,
     pattern: NamePattern,
     topics: &Arc<Topics>,
 ) -> Option<BTreeSet<String>> {

@@ -7,17 +7,18 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use millrace_engine::codec::Str;
-use millrace_engine::io::Env;
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::broker_config::BrokerOverrides;
-use millrace_engine::metadata::cluster::BrokerImage;
-use millrace_engine::metadata::configs::Configs;
-use millrace_engine::metadata::controller::ControllerCall;
-use millrace_engine::metadata::record::Endpoint;
+use millrace_base::typed_call::TypedCall;
+use millrace_config::BrokerConfig;
+use millrace_config::dynamic::ServerProperties;
 use millrace_engine::rpc::ShardClient;
-use millrace_engine::typed_call::TypedCall;
-use millrace_engine::types::{Clock, NodeId};
+use millrace_formats::codec::Str;
+use millrace_formats::types::{Clock, NodeId};
+use millrace_metadata::MetadataImage;
+use millrace_metadata::broker_config::BrokerOverrides;
+use millrace_metadata::cluster::BrokerImage;
+use millrace_metadata::configs::Configs;
+use millrace_metadata::controller::ControllerCall;
+use millrace_metadata::record::Endpoint;
 
 use super::activity::Activity;
 use super::api_error::ControllerUnavailable;
@@ -35,8 +36,6 @@ use super::transactions::TransactionRequests;
 use super::trends::Trends;
 use crate::cluster::forwarding::Controllers;
 use crate::cluster::throttle::ReplicationThrottle;
-use crate::config::BrokerConfig;
-use crate::config::dynamic::ServerProperties;
 use crate::controller::QuorumController;
 use crate::fetch_sessions::FetchSessions;
 use crate::limits::{BROKER_REQUEST_RESERVE_BYTES, RESPONSE_MEMORY_DIVISOR};
@@ -48,9 +47,9 @@ use crate::stages::StageMetrics;
 use crate::tiering_calls::HostedTiering;
 
 /// The broker, as seen by the request handlers of one shard. The thread of a controller has one too, whose client has no shards.
-pub struct Broker<E: Env> {
+pub struct Broker {
     /// Sends calls to all shards.
-    pub client: ShardClient<E>,
+    pub client: ShardClient,
     /// The broker configuration at start-up. Settings that can change are in [`Self::current_config`].
     pub config: Arc<BrokerConfig>,
     current_config: RefCell<CurrentConfig>,
@@ -64,9 +63,9 @@ pub struct Broker<E: Env> {
     pub(super) node_logins: NodeLogins,
     pub(super) trends: RefCell<Trends>,
     /// The controllers of the cluster. `None` in a single node, whose controller is on shard 0.
-    pub controllers: Option<Controllers<E>>,
+    pub controllers: Option<Controllers>,
     /// The controller of a quorum, if the handlers serve its listeners and not those of a broker.
-    pub controller: Option<Rc<QuorumController<E>>>,
+    pub controller: Option<Rc<QuorumController>>,
     /// Whether a broker wants to join, if the handlers serve the controller listeners of a single node.
     pub(crate) join_request: Option<Arc<AtomicBool>>,
     /// The request and connection counters of this shard.
@@ -107,11 +106,11 @@ struct CurrentConfig {
     config: Arc<BrokerConfig>,
 }
 
-impl<E: Env> Broker<E> {
+impl Broker {
     /// Creates the handlers' view of the broker on the shard of `client`.
     #[must_use]
     pub fn new(
-        client: ShardClient<E>,
+        client: ShardClient,
         config: Arc<BrokerConfig>,
         cluster_id: &str,
         counters: Arc<Counters>,

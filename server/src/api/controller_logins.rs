@@ -1,12 +1,11 @@
 //! Passes a request for the findings of `node_logins.rs` on to a controller, because clients rarely have access to its listener.
 
-use millrace_engine::io::Env;
-use millrace_engine::types::NodeId;
+use millrace_config::cluster::NodeSecurity;
+use millrace_formats::types::NodeId;
+use millrace_io::event::race;
 
 use super::Broker;
 use crate::cluster::connection::{HostPort, NodeConnection};
-use crate::config::cluster::NodeSecurity;
-use crate::event::race;
 use crate::protocol::ApiKey;
 use crate::protocol::messages::DescribeConfigsRequest;
 use crate::protocol::messages::describe_configs::DescribeConfigsResponseConfig;
@@ -16,8 +15,8 @@ const TIMEOUT_MS: u64 = 4_000;
 const CLIENT_ID: &str = "millrace-controller-logins";
 
 /// Returns the controller's entries, or why they are unknown. A controller that tries no logins has none.
-pub(super) async fn ask<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn ask(
+    broker: &Broker,
     security: &NodeSecurity,
     id: NodeId,
     request: &DescribeConfigsRequest,

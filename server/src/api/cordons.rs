@@ -4,10 +4,9 @@
 
 use std::collections::BTreeSet;
 
-use millrace_engine::io::Env;
-use millrace_engine::metadata::broker_config::BrokerOverrides;
-use millrace_engine::metadata::controller::call::ConfigOp;
-use millrace_engine::metadata::record::LEVEL_CORDONED;
+use millrace_metadata::broker_config::BrokerOverrides;
+use millrace_metadata::controller::call::ConfigOp;
+use millrace_metadata::record::LEVEL_CORDONED;
 
 use super::Broker;
 use super::api_error::ApiError;
@@ -40,7 +39,7 @@ impl<'a> CordonChange<'a> {
     }
 
     /// Waits until the metadata have this change, and then the registration that follows from it.
-    pub(super) async fn await_effect<E: Env>(&self, broker: &Broker<E>) -> Result<(), ApiError> {
+    pub(super) async fn await_effect(&self, broker: &Broker) -> Result<(), ApiError> {
         let env = broker.client.env();
         let deadline = env.now().plus_ms(CORDON_WAIT_MS);
         let mut was_stored = false;
@@ -71,7 +70,7 @@ fn items(list: Option<&str>) -> BTreeSet<&str> {
     list.unwrap_or_default().split(',').map(str::trim).filter(|it| !it.is_empty()).collect()
 }
 
-fn are_cordons_registered<E: Env>(broker: &Broker<E>) -> bool {
+fn are_cordons_registered(broker: &Broker) -> bool {
     let (image, config) = (broker.image(), broker.current_config());
     let log_dirs = broker.client.log_dirs();
     let ids: Vec<_> = config.cordoned_log_dirs.iter().filter_map(|it| log_dirs.id(*it)).collect();

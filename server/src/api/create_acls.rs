@@ -4,10 +4,9 @@
 
 use std::collections::BTreeSet;
 
-use millrace_engine::io::Env;
-use millrace_engine::metadata::controller::acls::{CreateAcls, content};
-use millrace_engine::metadata::record::AccessControlEntry;
-use millrace_engine::metadata::{MetadataImage, acl};
+use millrace_metadata::controller::acls::{CreateAcls, content};
+use millrace_metadata::record::AccessControlEntry;
+use millrace_metadata::{MetadataImage, acl};
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
@@ -17,8 +16,8 @@ use crate::protocol::ErrorCode;
 use crate::protocol::messages::create_acls::{CreateAclsRequestCreation, CreateAclsResponseResult};
 use crate::protocol::messages::{CreateAclsRequest, CreateAclsResponse};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: CreateAclsRequest,
 ) -> CreateAclsResponse {
@@ -38,10 +37,7 @@ pub(super) async fn handle<E: Env>(
 }
 
 /// Checks that the client may change access control lists, and that the broker has an authorizer.
-pub(super) fn check_alteration<E: Env>(
-    broker: &Broker<E>,
-    context: &RequestContext,
-) -> Result<(), ApiError> {
+pub(super) fn check_alteration(broker: &Broker, context: &RequestContext) -> Result<(), ApiError> {
     broker.authorize(context, Operation::Alter, Resource::Cluster)?;
     let message = "No Authorizer is configured.";
     let disabled = || ApiError::with_message(ErrorCode::SecurityDisabled, message);

@@ -2,8 +2,7 @@
 //!
 //! The response is that of a Kafka broker without delegation tokens.
 
-use millrace_engine::codec::Str;
-use millrace_engine::io::Env;
+use millrace_formats::codec::Str;
 
 use super::{Broker, Principal, RequestContext};
 use crate::protocol::ErrorCode;
@@ -23,8 +22,8 @@ pub(super) fn refusal(context: &RequestContext) -> ErrorCode {
     }
 }
 
-pub(super) async fn handle<E: Env>(
-    _broker: &Broker<E>,
+pub(super) async fn handle(
+    _broker: &Broker,
     context: &RequestContext,
     request: CreateDelegationTokenRequest,
 ) -> CreateDelegationTokenResponse {

@@ -3,8 +3,7 @@
 //! Adds partitions to topics, or with `validate_only` checks whether they could be added. The response is sent when
 //! the partitions are durable in the metadata log and known to every shard.
 
-use millrace_engine::io::Env;
-use millrace_engine::metadata::controller::call::{CreatePartitions, NewPartitions};
+use millrace_metadata::controller::call::{CreatePartitions, NewPartitions};
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
@@ -15,8 +14,8 @@ use crate::protocol::messages::create_partitions::{
 };
 use crate::protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     mut request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {

@@ -6,22 +6,21 @@
 //!
 //! Not supported: `create.topic.policy.class.name`.
 
-use millrace_engine::io::Env;
-use millrace_engine::metadata::controller::call::{CreateTopics, CreatedTopic, NewTopic};
+use millrace_config::describe::{ConfigEntry, describe_topic};
+use millrace_metadata::controller::call::{CreateTopics, CreatedTopic, NewTopic};
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
 use super::quotas::Mutations;
 use super::{Broker, RequestContext};
-use crate::config::describe::{ConfigEntry, describe_topic};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::create_topics::{
     CreateTopicsRequestTopic, CreateTopicsResponseConfig, CreateTopicsResponseTopic,
 };
 use crate::protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     mut request: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
@@ -90,8 +89,8 @@ pub(super) fn log_created_topic(
     tracing::info!(topic, partitions, configs, requested_by = %creator, "topic created");
 }
 
-fn created_topic<E: Env>(
-    broker: &Broker<E>,
+fn created_topic(
+    broker: &Broker,
     context: &RequestContext,
     name: &str,
     created: &CreatedTopic,

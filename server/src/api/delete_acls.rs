@@ -3,10 +3,9 @@
 //! Removes the access control entries that match a filter, and lists them. The response is sent when that is durable in the metadata log
 //! and known to every shard.
 
-use millrace_engine::io::Env;
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::controller::acls::{DeleteAcls, DeletedAcls};
-use millrace_engine::metadata::record::AccessControlEntry;
+use millrace_metadata::MetadataImage;
+use millrace_metadata::controller::acls::{DeleteAcls, DeletedAcls};
+use millrace_metadata::record::AccessControlEntry;
 
 use super::api_error::ApiError;
 use super::create_acls::check_alteration;
@@ -18,8 +17,8 @@ use crate::protocol::messages::delete_acls::{
 };
 use crate::protocol::messages::{DeleteAclsRequest, DeleteAclsResponse};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: DeleteAclsRequest,
 ) -> DeleteAclsResponse {

@@ -6,10 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use millrace_engine::codec::Str;
-use millrace_engine::group::call::{DeleteCall, GroupError};
-use millrace_engine::group::share::call::ShareDeleteOffsetsCall;
-use millrace_engine::io::Env;
+use millrace_coordinators::group::call::{DeleteCall, GroupError};
+use millrace_coordinators::group::share::call::ShareDeleteOffsetsCall;
+use millrace_formats::codec::Str;
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
@@ -21,8 +20,8 @@ use crate::protocol::ErrorCode;
 use crate::protocol::messages::delete_groups::DeleteGroupsResponseGroup;
 use crate::protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Rc<Broker<E>>,
+pub(super) async fn handle(
+    broker: &Rc<Broker>,
     context: &RequestContext,
     mut request: DeleteGroupsRequest,
 ) -> DeleteGroupsResponse {
@@ -73,10 +72,7 @@ pub(super) async fn handle<E: Env>(
 }
 
 /// Deletes the state in the share coordinators first, because only the group knows where it has any.
-async fn delete_share_group<E: Env>(
-    broker: &Rc<Broker<E>>,
-    group_id: &str,
-) -> Result<(), ApiError> {
+async fn delete_share_group(broker: &Rc<Broker>, group_id: &str) -> Result<(), ApiError> {
     let call = ShareDeleteOffsetsCall { group_id: group_id.to_owned(), topics: None };
     if state_changes::request(broker, group_id, call).await?.deleted.values().any(Result::is_err) {
         // Clients retry after this error, which continues the deletion.

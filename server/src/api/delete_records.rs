@@ -4,11 +4,10 @@
 //! segments are removed from disk; records at the start of a remaining segment become invisible. Records of
 //! internal topics and of topics with `cleanup.policy=compact` cannot be deleted.
 
-use millrace_engine::io::Env;
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::controller::topic_name::is_internal;
 use millrace_engine::shard::call::{DeleteRecords, DeleteRecordsItem};
-use millrace_engine::types::TopicPartition;
+use millrace_formats::types::TopicPartition;
+use millrace_metadata::MetadataImage;
+use millrace_metadata::controller::topic_name::is_internal;
 
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
@@ -20,8 +19,8 @@ use crate::protocol::messages::delete_records::{
 };
 use crate::protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: DeleteRecordsRequest,
 ) -> DeleteRecordsResponse {

@@ -5,9 +5,8 @@
 
 use std::rc::Rc;
 
-use millrace_engine::group::share::call::ShareDeleteOffsetsCall;
-use millrace_engine::io::Env;
-use millrace_engine::types::TopicId;
+use millrace_coordinators::group::share::call::ShareDeleteOffsetsCall;
+use millrace_formats::types::TopicId;
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
@@ -18,8 +17,8 @@ use crate::protocol::ErrorCode;
 use crate::protocol::messages::delete_share_group_offsets::DeleteShareGroupOffsetsResponseTopic;
 use crate::protocol::messages::{DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Rc<Broker<E>>,
+pub(super) async fn handle(
+    broker: &Rc<Broker>,
     context: &RequestContext,
     request: DeleteShareGroupOffsetsRequest,
 ) -> DeleteShareGroupOffsetsResponse {
@@ -30,8 +29,8 @@ pub(super) async fn handle<E: Env>(
     })
 }
 
-async fn delete<E: Env>(
-    broker: &Rc<Broker<E>>,
+async fn delete(
+    broker: &Rc<Broker>,
     context: &RequestContext,
     request: DeleteShareGroupOffsetsRequest,
 ) -> Result<DeleteShareGroupOffsetsResponse, ApiError> {

@@ -2,7 +2,7 @@
 //!
 //! Removes the state of share partitions. It is no error if they have none.
 
-use millrace_engine::share::coordinator::{StateError, StateOperation};
+use millrace_coordinators::share::coordinator::{StateError, StateOperation};
 
 use super::share::state_requests::StateRequest;
 pub(super) use super::share::state_requests::handle;

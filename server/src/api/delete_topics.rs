@@ -3,11 +3,10 @@
 //! Deletes topics by name, or from version 6 also by id. The response is sent when the deletion is durable in the
 //! metadata log and known to every shard. The files are removed later.
 
-use millrace_engine::codec::Str;
-use millrace_engine::io::Env;
-use millrace_engine::metadata::controller::ControllerError;
-use millrace_engine::metadata::controller::call::{DeleteTopicResult, DeleteTopics, TopicNameOrId};
-use millrace_engine::types::TopicId;
+use millrace_formats::codec::Str;
+use millrace_formats::types::TopicId;
+use millrace_metadata::controller::ControllerError;
+use millrace_metadata::controller::call::{DeleteTopicResult, DeleteTopics, TopicNameOrId};
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
@@ -17,8 +16,8 @@ use crate::protocol::ErrorCode;
 use crate::protocol::messages::delete_topics::DeleteTopicsResponseTopic;
 use crate::protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: DeleteTopicsRequest,
 ) -> DeleteTopicsResponse {
@@ -70,8 +69,8 @@ pub(super) fn requested_topics(version: i16, request: DeleteTopicsRequest) -> Ve
 
 /// Returns the error response if the client may not delete the topic. The response reveals the existence or the name
 /// of the topic only if the client may describe it.
-fn authorize<E: Env>(
-    broker: &Broker<E>,
+fn authorize(
+    broker: &Broker,
     context: &RequestContext,
     topic: &TopicNameOrId,
 ) -> Result<(), DeleteTopicsResponseTopic> {

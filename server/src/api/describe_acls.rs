@@ -4,8 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use millrace_engine::io::Env;
-use millrace_engine::metadata::acl::AclFilter;
+use millrace_metadata::acl::AclFilter;
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
@@ -16,8 +15,8 @@ use crate::protocol::messages::describe_acls::{
 };
 use crate::protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: DescribeAclsRequest,
 ) -> DescribeAclsResponse {
@@ -33,8 +32,8 @@ pub(super) async fn handle<E: Env>(
     }
 }
 
-fn describe<E: Env>(
-    broker: &Broker<E>,
+fn describe(
+    broker: &Broker,
     context: &RequestContext,
     filter: &AclFilter,
 ) -> Result<Vec<DescribeAclsResponseResource>, ApiError> {

@@ -4,9 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use millrace_engine::io::Env;
-use millrace_engine::metadata::access::QuotaEntity;
-use millrace_engine::metadata::quota_kind::{CLIENT_ID, IP, USER};
+use millrace_metadata::access::QuotaEntity;
+use millrace_metadata::quota_kind::{CLIENT_ID, IP, USER};
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
@@ -24,8 +23,8 @@ enum Match<'a> {
     Any,
 }
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: DescribeClientQuotasRequest,
 ) -> DescribeClientQuotasResponse {

@@ -2,8 +2,6 @@
 //!
 //! Describes the brokers of the cluster for admin clients (KIP-700).
 
-use millrace_engine::io::Env;
-
 use super::api_error::ApiError;
 use super::{Broker, RequestContext};
 use crate::protocol::ErrorCode;
@@ -14,8 +12,8 @@ use crate::protocol::messages::describe_cluster::{
 const BROKERS: i8 = 1;
 pub(super) const CONTROLLERS: i8 = 2;
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: DescribeClusterRequest,
 ) -> DescribeClusterResponse {

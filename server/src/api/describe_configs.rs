@@ -9,22 +9,21 @@
 
 use std::rc::Rc;
 
-use millrace_engine::codec::Str;
-use millrace_engine::io::Env;
+use millrace_config::describe::{
+    ConfigEntry, ConfigSource, ConfigSynonym, describe_broker, describe_broker_defaults,
+    describe_client_metrics, describe_group, describe_topic,
+};
+use millrace_config::{BrokerConfig, tiering};
 use millrace_engine::log::quarantine_note::is_quarantined;
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::configs::{ConfigResource, ResourceKind};
-use millrace_engine::metadata::controller::topic_name;
-use millrace_engine::types::NodeId;
+use millrace_formats::codec::Str;
+use millrace_formats::types::NodeId;
+use millrace_metadata::MetadataImage;
+use millrace_metadata::configs::{ConfigResource, ResourceKind};
+use millrace_metadata::controller::topic_name;
 
 use super::api_error::ApiError;
 use super::authorization::Operation;
 use super::{Broker, RequestContext, conditions, loggers, node_logins};
-use crate::config::describe::{
-    ConfigEntry, ConfigSource, ConfigSynonym, describe_broker, describe_broker_defaults,
-    describe_client_metrics, describe_group, describe_topic,
-};
-use crate::config::{BrokerConfig, tiering};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::describe_configs::{
     DescribeConfigsRequestResource, DescribeConfigsResponseConfig, DescribeConfigsResponseResource,
@@ -40,8 +39,8 @@ const QUARANTINED: &str = "millrace.quarantined.directories";
 /// The other problems of the broker.
 const CONDITIONS: &str = "millrace.conditions";
 
-pub(super) async fn handle<E: Env>(
-    broker: &Rc<Broker<E>>,
+pub(super) async fn handle(
+    broker: &Rc<Broker>,
     context: &RequestContext,
     request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
@@ -106,7 +105,7 @@ fn asks_for(resource: &DescribeConfigsRequestResource, name: &str) -> bool {
         && resource.configuration_keys.iter().flatten().any(|key| key.as_str() == name)
 }
 
-async fn tiering_status<E: Env>(broker: &Broker<E>) -> Option<DescribeConfigsResponseConfig> {
+async fn tiering_status(broker: &Broker) -> Option<DescribeConfigsResponseConfig> {
     let config = broker.current_config();
     let status = if config.tiering.is_some() {
         let problem =
@@ -118,7 +117,7 @@ async fn tiering_status<E: Env>(broker: &Broker<E>) -> Option<DescribeConfigsRes
     Some(state(TIERING_STATUS, status))
 }
 
-async fn quarantined<E: Env>(broker: &Broker<E>) -> DescribeConfigsResponseConfig {
+async fn quarantined(broker: &Broker) -> DescribeConfigsResponseConfig {
     let (client, config, mut count) = (&broker.client, broker.current_config(), 0);
     let dirs = config.log_dirs.iter().enumerate();
     for (_, dir) in dirs.filter(|(index, _)| !client.signals().disks.has_failed(*index)) {

@@ -5,9 +5,10 @@
 
 use std::collections::BTreeSet;
 
-use millrace_engine::codec::Str;
-use millrace_engine::group::call::{DescribeCall, DescribedGroup, DescribedMember, GroupState};
-use millrace_engine::io::Env;
+use millrace_coordinators::group::call::{
+    DescribeCall, DescribedGroup, DescribedMember, GroupState,
+};
+use millrace_formats::codec::Str;
 
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
@@ -19,8 +20,8 @@ use crate::protocol::messages::describe_groups::{
 };
 use crate::protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: DescribeGroupsRequest,
 ) -> DescribeGroupsResponse {
@@ -46,8 +47,8 @@ pub(super) async fn handle<E: Env>(
     DescribeGroupsResponse { groups, ..DescribeGroupsResponse::default() }
 }
 
-async fn describe<E: Env>(
-    broker: &Broker<E>,
+async fn describe(
+    broker: &Broker,
     context: &RequestContext,
     group_id: &str,
 ) -> Result<DescribeGroupsResponseGroup, ErrorCode> {

@@ -8,12 +8,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use millrace_engine::codec::Str;
-use millrace_engine::io::Env;
-use millrace_engine::metadata::MetadataImage;
 use millrace_engine::shard::call::GetPartitionSizes;
 use millrace_engine::shard::log_dir_moves::FutureReplica;
-use millrace_engine::types::TopicPartition;
+use millrace_formats::codec::Str;
+use millrace_formats::types::TopicPartition;
+use millrace_metadata::MetadataImage;
 
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
@@ -25,8 +24,8 @@ use crate::protocol::messages::describe_log_dirs::{
 };
 use crate::protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {

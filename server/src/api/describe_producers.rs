@@ -2,11 +2,10 @@
 //!
 //! Describes the active producers of partitions: their last sequence number and open transaction (KIP-664).
 
-use millrace_engine::io::Env;
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::controller::topic_name;
 use millrace_engine::shard::call::{GetProducers, ProducerInfo};
-use millrace_engine::types::TopicPartition;
+use millrace_formats::types::TopicPartition;
+use millrace_metadata::MetadataImage;
+use millrace_metadata::controller::topic_name;
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
@@ -20,8 +19,8 @@ use crate::protocol::messages::describe_producers::{
 };
 use crate::protocol::messages::{DescribeProducersRequest, DescribeProducersResponse};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: DescribeProducersRequest,
 ) -> DescribeProducersResponse {

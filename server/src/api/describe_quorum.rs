@@ -3,13 +3,12 @@
 //! Describes the leader and the voters of the metadata log. This node is the leader and the only voter. Voters have no
 //! directory ids, because the quorum is static (`kraft.version` 0), and there is no controller listener.
 
-use millrace_engine::io::Env;
-use millrace_engine::metadata::controller::topic_name::CLUSTER_METADATA;
 use millrace_engine::shard::call::{
     GetPartitionSizes, Isolation, ListOffsets, OffsetQuery, OffsetSpec,
 };
 use millrace_engine::shard::controller_host::METADATA_PARTITION;
-use millrace_engine::types::Offset;
+use millrace_formats::types::Offset;
+use millrace_metadata::controller::topic_name::CLUSTER_METADATA;
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
@@ -22,8 +21,8 @@ use crate::protocol::messages::describe_quorum::{
 };
 use crate::protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: DescribeQuorumRequest,
 ) -> DescribeQuorumResponse {
@@ -86,7 +85,7 @@ fn unknown_topic(topic: DescribeQuorumRequestTopic) -> DescribeQuorumResponseTop
 }
 
 /// The high watermark and log end offset of the metadata log, or -1 if unknown.
-async fn log_ends<E: Env>(broker: &Broker<E>) -> (Offset, Offset) {
+async fn log_ends(broker: &Broker) -> (Offset, Offset) {
     let query = OffsetQuery {
         partition: METADATA_PARTITION,
         spec: OffsetSpec::Latest,

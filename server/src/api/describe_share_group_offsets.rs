@@ -8,13 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use millrace_engine::group::share::call::{
+use millrace_coordinators::group::share::call::{
     SharePartitionsCall, SharePendingStartsCall, StartOffsets,
 };
-use millrace_engine::io::Env;
+use millrace_coordinators::share::state::{ShareKey, StateSummary, UNSET_START};
 use millrace_engine::shard::call::Isolation;
-use millrace_engine::share::state::{ShareKey, StateSummary, UNSET_START};
-use millrace_engine::types::{Offset, TopicId, TopicPartition};
+use millrace_formats::types::{Offset, TopicId, TopicPartition};
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
@@ -41,8 +40,8 @@ const WAIT_MS: u64 = 15_000;
 /// For each group, where it will start in the partitions that have no state yet.
 type PendingStarts = BTreeMap<String, StartOffsets>;
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     mut request: DescribeShareGroupOffsetsRequest,
 ) -> DescribeShareGroupOffsetsResponse {
@@ -64,8 +63,8 @@ pub(super) async fn handle<E: Env>(
 }
 
 /// The topics of a group's response, without offsets. Only those that exist and that the client may describe have an id.
-async fn list_topics<E: Env>(
-    broker: &Broker<E>,
+async fn list_topics(
+    broker: &Broker,
     context: &RequestContext,
     group: &RequestGroup,
     pending: &mut PendingStarts,
@@ -117,8 +116,8 @@ fn without_offset(partition_index: i32, error: Option<ErrorCode>) -> ResponsePar
 }
 
 /// Fills in the partitions that exist. All groups share one look at each log.
-async fn set_offsets<E: Env>(
-    broker: &Broker<E>,
+async fn set_offsets(
+    broker: &Broker,
     groups: &mut [ResponseGroup],
     pending: &PendingStarts,
     includes_lag: bool,

@@ -5,10 +5,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use millrace_engine::io::Env;
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::controller::topic_name::{self, is_internal};
-use millrace_engine::metadata::topics::{NO_LEADER, PartitionImage, TopicImage};
+use millrace_metadata::MetadataImage;
+use millrace_metadata::controller::topic_name::{self, is_internal};
+use millrace_metadata::topics::{NO_LEADER, PartitionImage, TopicImage};
 
 use super::authorization::{Operation, Resource};
 use super::metadata::offline_replicas;
@@ -20,8 +19,8 @@ use crate::protocol::messages::describe_topic_partitions::{
     DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
@@ -31,8 +30,8 @@ pub(super) async fn handle<E: Env>(
 }
 
 /// One page with at most `limit` partitions.
-fn page<E: Env>(
-    broker: &Broker<E>,
+fn page(
+    broker: &Broker,
     context: &RequestContext,
     request: &DescribeTopicPartitionsRequest,
     limit: usize,

@@ -5,9 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use millrace_engine::codec::Str;
-use millrace_engine::io::Env;
-use millrace_engine::transaction::call::DescribeTransaction;
+use millrace_coordinators::transaction::call::DescribeTransaction;
+use millrace_formats::codec::Str;
 
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
@@ -18,8 +17,8 @@ use crate::protocol::messages::describe_transactions::{
 };
 use crate::protocol::messages::{DescribeTransactionsRequest, DescribeTransactionsResponse};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: DescribeTransactionsRequest,
 ) -> DescribeTransactionsResponse {
@@ -39,8 +38,8 @@ pub(super) async fn handle<E: Env>(
     DescribeTransactionsResponse { transaction_states, ..DescribeTransactionsResponse::default() }
 }
 
-async fn describe<E: Env>(
-    broker: &Broker<E>,
+async fn describe(
+    broker: &Broker,
     context: &RequestContext,
     id: &Str,
 ) -> Result<DescribeTransactionsResponseTransaction, ErrorCode> {

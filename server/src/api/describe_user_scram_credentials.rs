@@ -4,8 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use millrace_engine::io::Env;
-use millrace_engine::metadata::access::AccessControl;
+use millrace_metadata::access::AccessControl;
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
@@ -20,8 +19,8 @@ use crate::protocol::messages::{
 };
 use crate::sasl::scram::ScramHash;
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: DescribeUserScramCredentialsRequest,
 ) -> DescribeUserScramCredentialsResponse {

@@ -5,10 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use millrace_engine::codec::Str;
-use millrace_engine::io::Env;
-use millrace_engine::metadata::controller::ControllerError;
-use millrace_engine::metadata::controller::call::{ElectLeaders, ElectionResult};
+use millrace_formats::codec::Str;
+use millrace_metadata::controller::ControllerError;
+use millrace_metadata::controller::call::{ElectLeaders, ElectionResult};
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
@@ -19,8 +18,8 @@ use crate::protocol::messages::elect_leaders::{
 };
 use crate::protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: ElectLeadersRequest,
 ) -> ElectLeadersResponse {
@@ -48,8 +47,8 @@ pub(super) fn error_response(
     response(error.code, results)
 }
 
-async fn elect<E: Env>(
-    broker: &Broker<E>,
+async fn elect(
+    broker: &Broker,
     context: &RequestContext,
     request: &ElectLeadersRequest,
 ) -> Result<Vec<ElectionResult>, ApiError> {

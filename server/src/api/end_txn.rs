@@ -5,9 +5,8 @@
 
 use std::rc::Rc;
 
-use millrace_engine::coordinator::ProducerIdAndEpoch;
-use millrace_engine::io::Env;
-use millrace_engine::transaction::call::EndTransaction;
+use millrace_coordinators::coordinator::ProducerIdAndEpoch;
+use millrace_coordinators::transaction::call::EndTransaction;
 
 use super::authorization::{Operation, Resource};
 use super::init_producer_id::call_with_producer_id;
@@ -16,8 +15,8 @@ use crate::error_mapping::fenced_before;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::{EndTxnRequest, EndTxnResponse};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Rc<Broker<E>>,
+pub(super) async fn handle(
+    broker: &Rc<Broker>,
     context: &RequestContext,
     request: EndTxnRequest,
 ) -> EndTxnResponse {
@@ -34,8 +33,8 @@ pub(super) async fn handle<E: Env>(
     }
 }
 
-async fn end<E: Env>(
-    broker: &Rc<Broker<E>>,
+async fn end(
+    broker: &Rc<Broker>,
     context: &RequestContext,
     request: &EndTxnRequest,
 ) -> Result<ProducerIdAndEpoch, ErrorCode> {

@@ -2,20 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use millrace_engine::codec::Str;
-use millrace_engine::group::assignor::Assignment;
-use millrace_engine::group::epochs::{JOIN_EPOCH, STATIC_LEAVE_EPOCH};
-use millrace_engine::group::{GroupCall, GroupError};
-use millrace_engine::io::Env;
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::features::{GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION};
-use millrace_engine::typed_call::TypedCall;
+use millrace_base::typed_call::TypedCall;
+use millrace_config::BrokerConfig;
+use millrace_config::share::needs_plug_in;
+use millrace_coordinators::group::assignor::Assignment;
+use millrace_coordinators::group::epochs::{JOIN_EPOCH, STATIC_LEAVE_EPOCH};
+use millrace_coordinators::group::{GroupCall, GroupError};
+use millrace_formats::codec::Str;
+use millrace_metadata::MetadataImage;
+use millrace_metadata::features::{GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION};
 
 use super::api_error::{ApiError, shortened};
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
-use crate::config::BrokerConfig;
-use crate::config::share::needs_plug_in;
 use crate::error_mapping::ToErrorCode;
 use crate::fanout;
 use crate::protocol::ErrorCode;
@@ -65,7 +64,7 @@ pub(super) const SHARE: GroupProtocol = GroupProtocol {
 
 impl GroupProtocol {
     /// Checks that the cluster and this broker have it enabled.
-    pub(super) fn check_enabled<E: Env>(self, broker: &Broker<E>) -> Result<(), ApiError> {
+    pub(super) fn check_enabled(self, broker: &Broker) -> Result<(), ApiError> {
         let remedy = if broker.image().features.level(self.feature) < 1 {
             format!("raise {} to 1 with kafka-features", self.feature)
         } else if !(self.is_configured)(&broker.config) {
@@ -79,11 +78,7 @@ impl GroupProtocol {
 }
 
 /// Like [`fanout::try_call_group`], for responses that have an error message.
-pub(super) async fn call<E: Env, C, T>(
-    broker: &Broker<E>,
-    group_id: &str,
-    call: C,
-) -> Result<T, ApiError>
+pub(super) async fn call<C, T>(broker: &Broker, group_id: &str, call: C) -> Result<T, ApiError>
 where
     C: TypedCall<GroupCall, Reply = Result<T, GroupError>>,
 {
@@ -174,8 +169,8 @@ pub(super) fn described_assignment(
 }
 
 /// Checks that the client may describe all assigned topics.
-pub(super) fn authorize_assignments<'a, E: Env>(
-    broker: &Broker<E>,
+pub(super) fn authorize_assignments<'a>(
+    broker: &Broker,
     context: &RequestContext,
     assignments: impl Iterator<Item = &'a Assignment>,
 ) -> Result<(), ErrorCode> {
@@ -198,8 +193,8 @@ pub(super) struct Described<G> {
 
 /// Describes the groups that the client may see. One that is named again is described once, so that a small request cannot cause a huge
 /// response.
-pub(super) async fn describe_each<E: Env, G: Default>(
-    (broker, context): (&Broker<E>, &RequestContext),
+pub(super) async fn describe_each<G: Default>(
+    (broker, context): (&Broker, &RequestContext),
     protocol: GroupProtocol,
     (group_ids, includes_operations): (Vec<Str>, bool),
     describe: impl AsyncFn(&str) -> Result<G, ApiError>,

@@ -17,13 +17,12 @@ mod subscription;
 
 use std::sync::Arc;
 
-use millrace_engine::codec::Records;
-use millrace_engine::io::Env;
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::quota_kind::QuotaKind;
-use millrace_engine::metadata::topics::TopicImage;
 use millrace_engine::shard::call::{FollowerId, Isolation, ReadError, ReadItem, ReadPart, Reader};
-use millrace_engine::types::{Nanos, TopicId, TopicPartition};
+use millrace_formats::codec::Records;
+use millrace_formats::types::{Nanos, TopicId, TopicPartition};
+use millrace_metadata::MetadataImage;
+use millrace_metadata::quota_kind::QuotaKind;
+use millrace_metadata::topics::TopicImage;
 
 pub(super) use self::subscription::FollowerSubscription;
 use super::activity::{Role, Tally};
@@ -49,8 +48,8 @@ const FOLLOWER_READS_VERSION: i16 = 11;
 
 /// Returns the response and, unless the fetch session is invalid, the times of its stages. `memory` is the reservation for
 /// the records.
-pub async fn handle<E: Env>(
-    ctx: &Broker<E>,
+pub async fn handle(
+    ctx: &Broker,
     meta: &RequestContext,
     request: FetchRequest,
     memory: &mut Reservation,
@@ -141,22 +140,17 @@ fn follower_id(request: &FetchRequest) -> Option<FollowerId> {
 }
 
 /// The rack of a consumer that may be referred to a follower.
-fn rack<E: Env>(ctx: &Broker<E>, request: &FetchRequest) -> Option<Arc<str>> {
+fn rack(ctx: &Broker, request: &FetchRequest) -> Option<Arc<str>> {
     let is_known = refers_consumers(ctx) && !request.rack_id.is_empty();
     is_known.then(|| Arc::from(request.rack_id.as_str()))
 }
 
 /// Whether leaders refer consumers to followers.
-fn refers_consumers<E: Env>(ctx: &Broker<E>) -> bool {
+fn refers_consumers(ctx: &Broker) -> bool {
     ctx.config.cluster.as_ref().is_some_and(|cluster| cluster.replication.rack_aware_reads)
 }
 
-fn bounds<E: Env>(
-    ctx: &Broker<E>,
-    request: &FetchRequest,
-    reader: Reader,
-    started: Nanos,
-) -> Bounds {
+fn bounds(ctx: &Broker, request: &FetchRequest, reader: Reader, started: Nanos) -> Bounds {
     let non_negative = |bytes: i32| usize::try_from(bytes).unwrap_or(0);
     let bytes_cap = usize::try_from(ctx.config.fetch.bytes_max).unwrap_or(usize::MAX);
     let bytes_max = non_negative(request.max_bytes).min(bytes_cap);
@@ -220,8 +214,8 @@ fn error_response(error: ErrorCode) -> FetchResponse {
 }
 
 /// Returns those of the given partitions that can be read, and sets the errors of the others in `responses`.
-fn readable_partitions<E: Env>(
-    ctx: &Broker<E>,
+fn readable_partitions(
+    ctx: &Broker,
     context: &FetchContext,
     indexes: impl ExactSizeIterator<Item = usize>,
     may_read_follower: bool,
@@ -329,8 +323,8 @@ fn partition_response(
     }
 }
 
-fn response<E: Env>(
-    ctx: &Broker<E>,
+fn response(
+    ctx: &Broker,
     meta: &RequestContext,
     session_id: i32,
     parts: Vec<FetchedPartition>,
@@ -349,8 +343,8 @@ fn response<E: Env>(
             Some(entry) => entry.partitions.push(part),
             None => {
                 let (name, topic_id) = match &topic {
-                    TopicKey::Name(name) => (name.clone(), millrace_engine::types::Uuid::ZERO),
-                    TopicKey::Id(id) => (millrace_engine::codec::Str::default(), *id),
+                    TopicKey::Name(name) => (name.clone(), millrace_formats::types::Uuid::ZERO),
+                    TopicKey::Id(id) => (millrace_formats::codec::Str::default(), *id),
                 };
                 let partitions = vec![part];
                 response.responses.push(FetchResponseTopic { topic: name, topic_id, partitions });
@@ -362,8 +356,8 @@ fn response<E: Env>(
 }
 
 /// Returns the current leader, and adds its address, if the client has outdated metadata (KIP-951).
-pub(super) fn current_leader<E: Env>(
-    ctx: &Broker<E>,
+pub(super) fn current_leader(
+    ctx: &Broker,
     meta: &RequestContext,
     (topic, partition): (&TopicKey, i32),
     error_code: i16,

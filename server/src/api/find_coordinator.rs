@@ -4,12 +4,11 @@
 //! kind. Kafka responds to it with `COORDINATOR_NOT_AVAILABLE`, so that the client has to retry; this broker waits until the topic has been
 //! created.
 
-use millrace_engine::codec::Str;
-use millrace_engine::io::Env;
-use millrace_engine::metadata::controller::topic_name::{
+use millrace_coordinators::share::state::ShareKey;
+use millrace_formats::codec::Str;
+use millrace_metadata::controller::topic_name::{
     CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE,
 };
-use millrace_engine::share::state::ShareKey;
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
@@ -24,8 +23,8 @@ const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 const SHARE: i8 = 2;
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
@@ -47,8 +46,8 @@ pub(super) async fn handle<E: Env>(
     }
 }
 
-async fn find<E: Env>(
-    broker: &Broker<E>,
+async fn find(
+    broker: &Broker,
     context: &RequestContext,
     key_type: i8,
     key: &Str,
@@ -72,8 +71,8 @@ async fn find<E: Env>(
     })
 }
 
-async fn find_group_coordinator<E: Env>(
-    broker: &Broker<E>,
+async fn find_group_coordinator(
+    broker: &Broker,
     context: &RequestContext,
     group_id: &Str,
 ) -> Result<FindCoordinatorResponseCoordinator, ApiError> {
@@ -83,8 +82,8 @@ async fn find_group_coordinator<E: Env>(
     leader(broker, context, group_id, CONSUMER_OFFSETS, partition)
 }
 
-async fn find_transaction_coordinator<E: Env>(
-    broker: &Broker<E>,
+async fn find_transaction_coordinator(
+    broker: &Broker,
     context: &RequestContext,
     id: &Str,
 ) -> Result<FindCoordinatorResponseCoordinator, ApiError> {
@@ -94,8 +93,8 @@ async fn find_transaction_coordinator<E: Env>(
     leader(broker, context, id, TRANSACTION_STATE, partition)
 }
 
-async fn find_share_coordinator<E: Env>(
-    broker: &Broker<E>,
+async fn find_share_coordinator(
+    broker: &Broker,
     context: &RequestContext,
     text: &Str,
 ) -> Result<FindCoordinatorResponseCoordinator, ApiError> {
@@ -107,8 +106,8 @@ async fn find_share_coordinator<E: Env>(
 }
 
 /// The leader of the partition that stores `key`.
-fn leader<E: Env>(
-    broker: &Broker<E>,
+fn leader(
+    broker: &Broker,
     context: &RequestContext,
     key: &Str,
     topic: &str,

@@ -8,19 +8,19 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_engine::codec::{Message, Reader, Wire};
-use millrace_engine::io::Env;
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::configs::ResourceKind;
-use millrace_engine::metadata::controller::call::{
+use millrace_config::dynamic::ServerProperties;
+use millrace_formats::codec::{Message, Reader, Wire};
+use millrace_formats::types::NodeId;
+use millrace_metadata::MetadataImage;
+use millrace_metadata::configs::ResourceKind;
+use millrace_metadata::controller::call::{
     AlterConfigResult, AlterConfigs, ConfigOp, IncrementalAlterConfigs,
 };
-use millrace_engine::metadata::controller::topic_name::{CONSUMER_OFFSETS, OF_FIXED_SIZE};
-use millrace_engine::metadata::controller::{
+use millrace_metadata::controller::topic_name::{CONSUMER_OFFSETS, OF_FIXED_SIZE};
+use millrace_metadata::controller::{
     Controller, ControllerCall, ControllerReply, ControllerSettings,
 };
-use millrace_engine::metadata::quota_kind::QuotaKind;
-use millrace_engine::types::NodeId;
+use millrace_metadata::quota_kind::QuotaKind;
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
@@ -32,7 +32,6 @@ use super::{
     incremental_alter_configs, loggers, respond, update_features,
 };
 use crate::cluster::forwarding::{Controllers, ForwardedClient};
-use crate::config::dynamic::ServerProperties;
 use crate::limits::{METADATA_CHECK_INTERVAL_MS, METADATA_WAIT_MS};
 use crate::protocol::messages::alter_configs::AlterConfigsResponseResource;
 use crate::protocol::messages::incremental_alter_configs::IncrementalAlterConfigsResponseResource;
@@ -75,9 +74,9 @@ pub(super) trait Forwarded: Request + 'static {
     }
 
     /// Removes what this broker rejects or handles itself, and returns the response for that.
-    fn take_rejected<E: Env>(
+    fn take_rejected(
         &mut self,
-        _broker: &Broker<E>,
+        _broker: &Broker,
         _context: &RequestContext,
     ) -> Option<Rejected<Self>> {
         None
@@ -99,15 +98,15 @@ macro_rules! forwarded {
         pub(super) const FORWARDED: &[ApiKey] = &[$(<$request as Request>::API),*];
 
         /// Forwards a request if the controllers process its API. Returns `None` otherwise.
-        pub(super) fn start<E: Env>(
-            broker: &Rc<Broker<E>>,
+        pub(super) fn start(
+            broker: &Rc<Broker>,
             context: &RequestContext,
             reader: &Reader,
         ) -> Option<Result<ResponseFuture, RequestError>> {
             broker.controllers.as_ref()?;
             $(
                 if context.header.api == <$request as Request>::API {
-                    return Some(forward::<E, $request>(broker, context, reader));
+                    return Some(forward::<$request>(broker, context, reader));
                 }
             )*
             None
@@ -138,7 +137,7 @@ forwarded! {
 
 /// Limits the versions that ApiVersions advertises to those that the controllers can process. Returns `None` if there are none.
 pub(super) fn common_versions(
-    controllers: Option<&Controllers<impl Env>>,
+    controllers: Option<&Controllers>,
     api: ApiKey,
     (min, max): (i16, i16),
 ) -> Option<(i16, i16)> {
@@ -160,8 +159,8 @@ impl RequestContext {
     }
 }
 
-fn forward<E: Env, R: Forwarded>(
-    broker: &Rc<Broker<E>>,
+fn forward<R: Forwarded>(
+    broker: &Rc<Broker>,
     context: &RequestContext,
     reader: &Reader,
 ) -> Result<ResponseFuture, RequestError> {
@@ -174,20 +173,20 @@ fn forward<E: Env, R: Forwarded>(
             let message = "An ACL denies this only to the other form of the user's name, which the controllers do not know. Add it for both forms.";
             let error =
                 ApiError::with_message(ErrorCode::ClusterAuthorizationFailed, message.to_owned());
-            return respond::<E, R>(&broker, &context, request.failed(context.version(), error));
+            return respond::<R>(&broker, &context, request.failed(context.version(), error));
         }
         let rejected = request.take_rejected(&broker, &context);
         let outcome = match rejected {
             None => forward_frame(&broker, &context, &request, frame).await,
             Some(rejected) => Ok(forward_rest(&broker, &context, &request, rejected).await),
         };
-        outcome.unwrap_or_else(|response| respond::<E, R>(&broker, &context, response))
+        outcome.unwrap_or_else(|response| respond::<R>(&broker, &context, response))
     }))
 }
 
 /// Forwards a request as it is, and returns the response as it is. The error is a response of this broker.
-async fn forward_frame<E: Env, R: Forwarded>(
-    broker: &Broker<E>,
+async fn forward_frame<R: Forwarded>(
+    broker: &Broker,
     context: &RequestContext,
     request: &R,
     frame: Bytes,
@@ -215,14 +214,14 @@ async fn forward_frame<E: Env, R: Forwarded>(
             .await
             .map_err(|it| request.failed(version, it))?;
         if context.peer.throttle.is_unreported() {
-            return Ok(respond::<E, R>(broker, context, response));
+            return Ok(respond::<R>(broker, context, response));
         }
         count_errors(&broker.metrics, api, &response);
     }
     Ok(Outcome::Response(super::sized_frame(data)))
 }
 
-fn record_denial<E: Env>(broker: &Broker<E>, context: &RequestContext, name: &str, code: i16) {
+fn record_denial(broker: &Broker, context: &RequestContext, name: &str, code: i16) {
     let resource = match ErrorCode::from_code(code) {
         Some(ErrorCode::ClusterAuthorizationFailed) => Resource::Cluster,
         Some(ErrorCode::GroupAuthorizationFailed) => Resource::Group(name),
@@ -233,8 +232,8 @@ fn record_denial<E: Env>(broker: &Broker<E>, context: &RequestContext, name: &st
 }
 
 /// Forwards what this broker does not reject itself.
-async fn forward_rest<E: Env, R: Forwarded>(
-    broker: &Broker<E>,
+async fn forward_rest<R: Forwarded>(
+    broker: &Broker,
     context: &RequestContext,
     request: &R,
     rejected: Rejected<R>,
@@ -252,12 +251,12 @@ async fn forward_rest<E: Env, R: Forwarded>(
         (rejected.merge)(&mut others, response);
         response = others;
     }
-    respond::<E, R>(broker, context, response)
+    respond::<R>(broker, context, response)
 }
 
 /// Waits until the next request of the client will find the changes in effect.
-async fn await_effects<E: Env, R: Forwarded>(
-    broker: &Broker<E>,
+async fn await_effects<R: Forwarded>(
+    broker: &Broker,
     request: &R,
     response: &R::Response,
 ) -> Result<(), ApiError> {
@@ -269,8 +268,8 @@ async fn await_effects<E: Env, R: Forwarded>(
 }
 
 /// Waits until this broker has applied the changes, but not for long, because they are complete.
-pub(super) async fn await_applied<E: Env, R: Forwarded>(
-    broker: &Broker<E>,
+pub(super) async fn await_applied<R: Forwarded>(
+    broker: &Broker,
     request: &R,
     response: &R::Response,
 ) {
@@ -343,9 +342,9 @@ impl Forwarded for CreatePartitionsRequest {
         self.validate_only || extended.all(|topic| is_complete(&topic.name))
     }
 
-    fn take_rejected<E: Env>(
+    fn take_rejected(
         &mut self,
-        _broker: &Broker<E>,
+        _broker: &Broker,
         _context: &RequestContext,
     ) -> Option<Rejected<Self>> {
         let of_offsets = "Partitions cannot be added to __consumer_offsets in a cluster: groups would lose their \
@@ -401,9 +400,9 @@ impl Forwarded for UpdateFeaturesRequest {
         UpdateFeaturesResponse { error_code, error_message, ..Default::default() }
     }
 
-    fn take_rejected<E: Env>(
+    fn take_rejected(
         &mut self,
-        broker: &Broker<E>,
+        broker: &Broker,
         context: &RequestContext,
     ) -> Option<Rejected<Self>> {
         let error = update_features::check_before_forwarding(broker, context, self).err()?;
@@ -420,7 +419,7 @@ const VALIDATED_BY_CONTROLLERS: [ResourceKind; 3] =
     [ResourceKind::TOPIC, ResourceKind::GROUP, ResourceKind::CLIENT_METRICS];
 
 /// Validates changes of settings as a single node does.
-fn validate_configs<E: Env>(broker: &Broker<E>, call: ControllerCall) -> Vec<AlterConfigResult> {
+fn validate_configs(broker: &Broker, call: ControllerCall) -> Vec<AlterConfigResult> {
     let settings = ControllerSettings {
         node_id: broker.node_id(),
         partitions_default: 1,
@@ -464,7 +463,7 @@ macro_rules! config_requests {
                     resource.filter(|_| result.error_code == 0 && !self.validate_only).and_then($cordon)
                 }
 
-                fn take_rejected<E: Env>(&mut self, broker: &Broker<E>, context: &RequestContext) -> Option<Rejected<Self>> {
+                fn take_rejected(&mut self, broker: &Broker, context: &RequestContext) -> Option<Rejected<Self>> {
                     let mut responses = $take_local(broker, context, self);
                     let checked = self.resources.iter().filter(|resource| {
                         let mut keys = BTreeSet::new();

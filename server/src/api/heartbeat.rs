@@ -3,8 +3,7 @@
 //! Keeps a member of a classic group alive and tells it when to rejoin. Like in Kafka, heartbeats succeed while
 //! the coordinator is loading.
 
-use millrace_engine::group::call::HeartbeatCall;
-use millrace_engine::io::Env;
+use millrace_coordinators::group::call::HeartbeatCall;
 use millrace_engine::shard::call::CoordinatorError;
 
 use super::authorization::{Operation, Resource};
@@ -14,8 +13,8 @@ use crate::fanout;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: HeartbeatRequest,
 ) -> HeartbeatResponse {
@@ -26,8 +25,8 @@ pub(super) async fn handle<E: Env>(
     }
 }
 
-async fn heartbeat<E: Env>(
-    broker: &Broker<E>,
+async fn heartbeat(
+    broker: &Broker,
     context: &RequestContext,
     request: HeartbeatRequest,
 ) -> Result<(), ErrorCode> {

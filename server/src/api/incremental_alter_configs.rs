@@ -4,26 +4,25 @@
 //! delete, append or subtract, or with `validate_only` only checks the changes. The response is sent when the changes are
 //! durable in the metadata log and known to every shard.
 
-use millrace_engine::io::Env;
-use millrace_engine::metadata::configs::{ConfigResource, ResourceKind};
-use millrace_engine::metadata::controller::call::{
+use millrace_config::definitions::{self, Definition};
+use millrace_metadata::configs::{ConfigResource, ResourceKind};
+use millrace_metadata::controller::call::{
     ConfigChange, ConfigOp, IncrementalAlterConfigs, ResourceChanges,
 };
-use millrace_engine::metadata::group_config::{DEAD_LETTER_TOPIC, dead_letter_topic};
+use millrace_metadata::group_config::{DEAD_LETTER_TOPIC, dead_letter_topic};
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
 use super::cordons::CORDONED;
 use super::{Broker, RequestContext, loggers};
-use crate::config::definitions::{self, Definition};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::incremental_alter_configs::{
     IncrementalAlterConfigsRequestResource, IncrementalAlterConfigsResponseResource,
 };
 use crate::protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     mut request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
@@ -86,8 +85,8 @@ pub(super) fn added(
 
 /// Checks that the client may change the configuration of a resource, and that the resource type is supported. `added` are the values that
 /// it sets or appends.
-pub(super) fn check_resource<'a, E: Env>(
-    broker: &Broker<E>,
+pub(super) fn check_resource<'a>(
+    broker: &Broker,
     context: &RequestContext,
     (resource_type, name): (i8, &str),
     mut added: impl Iterator<Item = (&'a str, Option<&'a str>)>,
@@ -119,8 +118,8 @@ pub(super) fn check_resource<'a, E: Env>(
 
 /// Brokers write dead letters and create their topic with their own permissions, so the client that names it must be allowed to do the
 /// same. `Create` is needed even if brokers do not create such topics, because that setting can change and differ between them.
-pub(super) fn authorize_dead_letter_topic<'a, E: Env>(
-    broker: &Broker<E>,
+pub(super) fn authorize_dead_letter_topic<'a>(
+    broker: &Broker,
     context: &RequestContext,
     group: &str,
     added: impl Iterator<Item = (&'a str, Option<&'a str>)>,

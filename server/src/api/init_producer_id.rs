@@ -7,14 +7,13 @@
 
 use std::rc::Rc;
 
-use millrace_engine::coordinator::ProducerIdAndEpoch;
-use millrace_engine::io::Env;
-use millrace_engine::metadata::controller::call::{AllocateProducerIds, ProducerIdBlock};
-use millrace_engine::metadata::features::TRANSACTION_VERSION;
-use millrace_engine::transaction::call::InitProducer;
-use millrace_engine::transaction::{TransactionCall, TransactionError};
-use millrace_engine::typed_call::TypedCall;
-use millrace_engine::types::ProducerId;
+use millrace_base::typed_call::TypedCall;
+use millrace_coordinators::coordinator::ProducerIdAndEpoch;
+use millrace_coordinators::transaction::call::InitProducer;
+use millrace_coordinators::transaction::{TransactionCall, TransactionError};
+use millrace_formats::types::ProducerId;
+use millrace_metadata::controller::call::{AllocateProducerIds, ProducerIdBlock};
+use millrace_metadata::features::TRANSACTION_VERSION;
 
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext, on_shard};
@@ -51,8 +50,8 @@ impl ProducerIds {
     }
 }
 
-pub(super) async fn handle<E: Env>(
-    broker: &Rc<Broker<E>>,
+pub(super) async fn handle(
+    broker: &Rc<Broker>,
     context: &RequestContext,
     request: InitProducerIdRequest,
 ) -> InitProducerIdResponse {
@@ -73,8 +72,8 @@ pub(super) async fn handle<E: Env>(
     }
 }
 
-async fn init<E: Env>(
-    broker: &Rc<Broker<E>>,
+async fn init(
+    broker: &Rc<Broker>,
     context: &RequestContext,
     request: &InitProducerIdRequest,
 ) -> Result<ProducerIdAndEpoch, ErrorCode> {
@@ -104,8 +103,8 @@ async fn init<E: Env>(
 }
 
 /// Calls the coordinator of a transactional id, and once more with an unused producer id if it asks for one.
-pub(super) async fn call_with_producer_id<E: Env, C>(
-    broker: &Rc<Broker<E>>,
+pub(super) async fn call_with_producer_id<C>(
+    broker: &Rc<Broker>,
     transactional_id: &str,
     call: impl Fn(Option<ProducerId>) -> C,
 ) -> Result<ProducerIdAndEpoch, ErrorCode>
@@ -121,11 +120,11 @@ where
 }
 
 /// All shards use one block, because each allocation changes the metadata and needs the controllers.
-async fn next_producer_id<E: Env>(broker: &Rc<Broker<E>>) -> Result<ProducerId, ErrorCode> {
+async fn next_producer_id(broker: &Rc<Broker>) -> Result<ProducerId, ErrorCode> {
     on_shard(broker, CONTROLLER_SHARD, |first| async move { take_or_allocate(&first).await }).await
 }
 
-async fn take_or_allocate<E: Env>(broker: &Broker<E>) -> Result<ProducerId, ErrorCode> {
+async fn take_or_allocate(broker: &Broker) -> Result<ProducerId, ErrorCode> {
     if let Some(id) = broker.producer_ids.borrow_mut().take() {
         return Ok(id);
     }
@@ -138,9 +137,9 @@ async fn take_or_allocate<E: Env>(broker: &Broker<E>) -> Result<ProducerId, Erro
     ids.take().ok_or(ErrorCode::UnknownServerError)
 }
 
-async fn allocate_in_cluster<E: Env>(
-    broker: &Broker<E>,
-    controllers: &Controllers<E>,
+async fn allocate_in_cluster(
+    broker: &Broker,
+    controllers: &Controllers,
 ) -> Result<ProducerIdBlock, ErrorCode> {
     match controllers.allocate_producer_ids(broker.client.broker_epoch()).await {
         Ok((first, len)) => Ok(ProducerIdBlock { first, len }),
@@ -152,7 +151,7 @@ async fn allocate_in_cluster<E: Env>(
     }
 }
 
-async fn allocate<E: Env>(broker: &Broker<E>) -> Result<ProducerIdBlock, ErrorCode> {
+async fn allocate(broker: &Broker) -> Result<ProducerIdBlock, ErrorCode> {
     let broker_id = broker.node_id();
     let image = broker.image();
     let registration = image.cluster.broker(broker_id).ok_or(ErrorCode::CoordinatorNotAvailable)?;

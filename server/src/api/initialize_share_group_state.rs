@@ -2,7 +2,7 @@
 //!
 //! Creates the state of share partitions, or replaces it if the state epoch is not lower than the stored one.
 
-use millrace_engine::share::coordinator::{StateError, StateOperation};
+use millrace_coordinators::share::coordinator::{StateError, StateOperation};
 
 use super::share::state_requests::StateRequest;
 pub(super) use super::share::state_requests::handle;

@@ -8,9 +8,8 @@
 //!
 //! A member can also join a group of the consumer protocol (KIP-848), in which the coordinator assigns its partitions.
 
-use millrace_engine::codec::Str;
-use millrace_engine::group::call::{GroupError, JoinCall, JoinReply, JoinedMember};
-use millrace_engine::io::Env;
+use millrace_coordinators::group::call::{GroupError, JoinCall, JoinReply, JoinedMember};
+use millrace_formats::codec::Str;
 
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
@@ -20,8 +19,8 @@ use crate::protocol::ErrorCode;
 use crate::protocol::messages::join_group::JoinGroupResponseMember;
 use crate::protocol::messages::{JoinGroupRequest, JoinGroupResponse};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: JoinGroupRequest,
 ) -> JoinGroupResponse {

@@ -1,20 +1,19 @@
 //! The broker as a client of a partition's leader, which may be this broker or another one.
 
 use bytes::Bytes;
-use millrace_engine::codec::Str;
-use millrace_engine::io::Env;
 use millrace_engine::shard::call::{
     Acks, Append, AppendItem, AppendOrigin, EpochQuery, FindEpochEnds, Isolation, OffsetQuery,
     OffsetSpec, Read, ReadItem, Reader,
 };
-use millrace_engine::types::{LeaderEpoch, NodeId, Offset, TopicId, TopicPartition};
+use millrace_formats::codec::Str;
+use millrace_formats::types::{LeaderEpoch, NodeId, Offset, TopicId, TopicPartition};
+use millrace_io::event::race;
 
 use super::Broker;
 use super::grouping::by_topic;
 use super::list_offsets::{CONSUMER, EARLIEST, LATEST, MAX_TIMESTAMP};
 use crate::cluster::request_queue::{BatchedRequest, ItemResults, RequestQueues};
 use crate::error_mapping::ToErrorCode;
-use crate::event::race;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::fetch::{FetchRequestPartition, FetchRequestTopic};
 use crate::protocol::messages::list_offsets::{
@@ -49,8 +48,8 @@ pub(crate) struct LeaderRequests {
 }
 
 /// The current leader of a partition. Another broker checks the permissions of this one's principal.
-pub(crate) struct Leader<'a, E: Env> {
-    broker: &'a Broker<E>,
+pub(crate) struct Leader<'a> {
+    broker: &'a Broker,
     requests: &'a LeaderRequests,
     partition: TopicPartition,
     topic: Str,
@@ -58,9 +57,9 @@ pub(crate) struct Leader<'a, E: Env> {
     pub epoch: LeaderEpoch,
 }
 
-impl<'a, E: Env> Leader<'a, E> {
+impl<'a> Leader<'a> {
     pub fn of(
-        broker: &'a Broker<E>,
+        broker: &'a Broker,
         requests: &'a LeaderRequests,
         partition: TopicPartition,
     ) -> Result<Self, ErrorCode> {
@@ -204,8 +203,8 @@ impl<'a, E: Env> Leader<'a, E> {
 
 /// Waits for the answer of `leader` as long as it leads the partition. A broker that has lost power neither answers nor closes the
 /// connection.
-pub(super) async fn while_leader<E: Env, T>(
-    broker: &Broker<E>,
+pub(super) async fn while_leader<T>(
+    broker: &Broker,
     partition: TopicPartition,
     leader: NodeId,
     answer: impl Future<Output = Option<T>>,

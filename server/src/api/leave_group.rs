@@ -3,8 +3,7 @@
 //! Removes members from a classic group: one member up to version 2, several from version 3, including static
 //! members by their group instance id (KIP-345).
 
-use millrace_engine::group::call::{LeaveCall, LeaveResult, MemberIdentity};
-use millrace_engine::io::Env;
+use millrace_coordinators::group::call::{LeaveCall, LeaveResult, MemberIdentity};
 
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
@@ -14,8 +13,8 @@ use crate::protocol::ErrorCode;
 use crate::protocol::messages::leave_group::LeaveGroupResponseMember;
 use crate::protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: LeaveGroupRequest,
 ) -> LeaveGroupResponse {
@@ -25,8 +24,8 @@ pub(super) async fn handle<E: Env>(
     }
 }
 
-async fn leave<E: Env>(
-    broker: &Broker<E>,
+async fn leave(
+    broker: &Broker,
     context: &RequestContext,
     request: &LeaveGroupRequest,
 ) -> Result<Vec<LeaveResult>, ErrorCode> {

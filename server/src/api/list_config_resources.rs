@@ -3,9 +3,8 @@
 //! Lists resources that have a configuration, by type; an empty list of types requests all (KIP-1142). Version 0
 //! lists client metrics subscriptions only.
 
-use millrace_engine::codec::Str;
-use millrace_engine::io::Env;
-use millrace_engine::metadata::configs::ResourceKind;
+use millrace_formats::codec::Str;
+use millrace_metadata::configs::ResourceKind;
 
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
@@ -22,8 +21,8 @@ const RESOURCE_TYPES: [ResourceKind; 5] = [
     ResourceKind::TOPIC,
 ];
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: ListConfigResourcesRequest,
 ) -> ListConfigResourcesResponse {

@@ -3,10 +3,9 @@
 //! Lists the groups of all coordinators on this broker, optionally filtered by state (from version 4) and type
 //! (from version 5).
 
-use millrace_engine::codec::Str;
-use millrace_engine::group::call::{ListCall, ListedGroup};
-use millrace_engine::io::Env;
+use millrace_coordinators::group::call::{ListCall, ListedGroup};
 use millrace_engine::shard::call::CoordinatorError;
+use millrace_formats::codec::Str;
 
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
@@ -16,8 +15,8 @@ use crate::protocol::ErrorCode;
 use crate::protocol::messages::list_groups::ListGroupsResponseGroup;
 use crate::protocol::messages::{ListGroupsRequest, ListGroupsResponse};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: ListGroupsRequest,
 ) -> ListGroupsResponse {

@@ -6,13 +6,12 @@
 
 use std::collections::BTreeSet;
 
-use millrace_engine::io::Env;
-use millrace_engine::metadata::topics::TopicImage;
 use millrace_engine::shard::call::{
     Isolation, OffsetAndTimestamp, OffsetQuery, OffsetSpec, ReadError,
 };
 use millrace_engine::shard::tiering::{DescribeLog, TieredLog};
-use millrace_engine::types::{NodeId, TopicPartition};
+use millrace_formats::types::{NodeId, TopicPartition};
+use millrace_metadata::topics::TopicImage;
 
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
@@ -63,9 +62,9 @@ struct Lookup {
 }
 
 impl Lookup {
-    async fn answer<E: Env>(
+    async fn answer(
         &self,
-        broker: &Broker<E>,
+        broker: &Broker,
         result: Result<OffsetAndTimestamp, ReadError>,
     ) -> Result<OffsetAndTimestamp, ReadError> {
         let found = result?;
@@ -98,8 +97,8 @@ fn tier_bound(log: &TieredLog, timestamp: i64) -> OffsetAndTimestamp {
     OffsetAndTimestamp { offset, timestamp: -1, leader_epoch }
 }
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: ListOffsetsRequest,
 ) -> ListOffsetsResponse {

@@ -5,9 +5,8 @@
 
 use std::sync::Arc;
 
-use millrace_engine::io::Env;
-use millrace_engine::metadata::controller::cluster_calls::ListReassignments;
-use millrace_engine::metadata::topics::PartitionImage;
+use millrace_metadata::controller::cluster_calls::ListReassignments;
+use millrace_metadata::topics::PartitionImage;
 
 use super::authorization::{Operation, Resource};
 use super::forwarding::Forwarded;
@@ -19,8 +18,8 @@ use crate::protocol::messages::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
 };
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {

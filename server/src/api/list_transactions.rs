@@ -4,19 +4,18 @@
 
 use std::sync::Arc;
 
-use millrace_engine::codec::Str;
-use millrace_engine::io::Env;
-use millrace_engine::metadata::controller::topic_name::TRANSACTION_STATE;
+use millrace_coordinators::transaction::TransactionState;
+use millrace_coordinators::transaction::call::ListTransactions;
 use millrace_engine::shard::call::CoordinatorError;
-use millrace_engine::text::pattern::NamePattern;
-use millrace_engine::transaction::TransactionState;
-use millrace_engine::transaction::call::ListTransactions;
-use millrace_engine::types::TopicPartition;
+use millrace_formats::codec::Str;
+use millrace_formats::text::pattern::NamePattern;
+use millrace_formats::types::TopicPartition;
+use millrace_io::event::yield_now;
+use millrace_metadata::controller::topic_name::TRANSACTION_STATE;
 
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
 use crate::error_mapping::ToErrorCode;
-use crate::event::yield_now;
 use crate::limits::PATTERN_COST_PER_YIELD;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::list_transactions::ListTransactionsResponseTransaction;
@@ -29,8 +28,8 @@ fn state_named(name: &str) -> Option<TransactionState> {
     TransactionState::ALL.into_iter().find(|state| state.name() == name)
 }
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: ListTransactionsRequest,
 ) -> ListTransactionsResponse {
@@ -48,8 +47,8 @@ pub(super) async fn handle<E: Env>(
     response
 }
 
-async fn list<E: Env>(
-    broker: &Broker<E>,
+async fn list(
+    broker: &Broker,
     context: &RequestContext,
     request: &ListTransactionsRequest,
 ) -> Result<Vec<ListTransactionsResponseTransaction>, ErrorCode> {

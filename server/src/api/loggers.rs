@@ -2,9 +2,8 @@
 //!
 //! Log levels belong to a process. They are neither stored nor forwarded, so they can be changed without a quorum.
 
-use millrace_engine::io::Env;
-use millrace_engine::metadata::configs::ResourceKind;
-use millrace_engine::metadata::controller::call::ConfigOp;
+use millrace_metadata::configs::ResourceKind;
+use millrace_metadata::controller::call::ConfigOp;
 
 use super::api_error::ApiError;
 use super::authorization::Operation;
@@ -34,8 +33,8 @@ pub(super) fn describe() -> Vec<DescribeConfigsResponseConfig> {
 }
 
 /// Removes the loggers from a request, and changes their levels.
-pub(super) fn take_changes<E: Env>(
-    broker: &Broker<E>,
+pub(super) fn take_changes(
+    broker: &Broker,
     context: &RequestContext,
     request: &mut IncrementalAlterConfigsRequest,
 ) -> Vec<IncrementalAlterConfigsResponseResource> {
@@ -56,8 +55,8 @@ pub(super) fn take_changes<E: Env>(
     responses.collect()
 }
 
-fn change<E: Env>(
-    broker: &Broker<E>,
+fn change(
+    broker: &Broker,
     context: &RequestContext,
     resource: &IncrementalAlterConfigsRequestResource,
     validate_only: bool,

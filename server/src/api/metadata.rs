@@ -8,14 +8,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use millrace_engine::codec::Str;
-use millrace_engine::io::Env;
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::controller::topic_name::{self, is_internal};
-use millrace_engine::metadata::topics::{
+use millrace_formats::codec::Str;
+use millrace_formats::types::{NodeId, Uuid};
+use millrace_metadata::MetadataImage;
+use millrace_metadata::controller::topic_name::{self, is_internal};
+use millrace_metadata::topics::{
     DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, NO_LEADER, PartitionImage, TopicImage,
 };
-use millrace_engine::types::{NodeId, Uuid};
 
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext, auto_create};
@@ -52,8 +51,8 @@ fn requested_topics(request: &MetadataRequest, version: i16) -> RequestedTopics 
     RequestedTopics::Names(names.map(|name| name.as_str().to_owned()).collect())
 }
 
-pub(super) async fn handle<E: Env>(
-    broker: &Rc<Broker<E>>,
+pub(super) async fn handle(
+    broker: &Rc<Broker>,
     context: &RequestContext,
     request: MetadataRequest,
 ) -> MetadataResponse {
@@ -110,8 +109,8 @@ pub(super) async fn handle<E: Env>(
 }
 
 /// Starts to create requested topics that do not exist. Returns the errors of topics that the client may not create.
-fn create_missing<E: Env>(
-    broker: &Rc<Broker<E>>,
+fn create_missing(
+    broker: &Rc<Broker>,
     context: &RequestContext,
     image: &MetadataImage,
     names: &BTreeSet<String>,
@@ -149,13 +148,13 @@ fn topic_error(error: ErrorCode) -> MetadataResponseTopic {
     MetadataResponseTopic { error_code: error.code(), ..MetadataResponseTopic::default() }
 }
 
-struct ResponseBuilder<'a, E: Env> {
-    broker: &'a Broker<E>,
+struct ResponseBuilder<'a> {
+    broker: &'a Broker,
     context: &'a RequestContext,
     image: &'a MetadataImage,
 }
 
-impl<E: Env> ResponseBuilder<'_, E> {
+impl ResponseBuilder<'_> {
     fn authorize(&self, topic: &str) -> Result<(), ErrorCode> {
         self.broker.authorize(self.context, Operation::Describe, Resource::Topic(topic))
     }

@@ -1,6 +1,6 @@
 //! Request handlers: one file per API, and the table of the APIs that the broker serves.
 //!
-//! A handler is a function `handle(&Broker<E>, &RequestContext, Request) -> Response` in the file of its API.
+//! A handler is a function `handle(&Broker, &RequestContext, Request) -> Response` in the file of its API.
 //! The table in this file lists all APIs that ApiVersions advertises, with the permissions that each of them
 //! needs: an API without a handler or without permissions does not compile. The listeners of a controller have their own table, in `on_controller`.
 //!
@@ -117,15 +117,13 @@ use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
 
-use bytes::Bytes;
-use millrace_engine::codec::{DecodeError, EncodeError, Frame, Message, Reader, Wire};
-use millrace_engine::io::Env;
-use millrace_engine::types::Nanos;
-
 use authorization::{Operation, Permission, ResourceType};
 pub(crate) use auto_create::create_for_broker;
+use bytes::Bytes;
 pub use context::{Broker, RequestContext};
 pub use describe_log_dirs::disk_space;
+use millrace_formats::codec::{DecodeError, EncodeError, Frame, Message, Reader, Wire};
+use millrace_formats::types::Nanos;
 pub use other_shards::serve_other_shards;
 pub(crate) use other_shards::{on_shard, tell_shard};
 pub use peer::{Peer, Principal};
@@ -256,8 +254,8 @@ macro_rules! served {
             $(&[$((Operation::$operation, ResourceType::$resource)),*],)*
         ];
 
-        fn handle<E: Env>(
-            broker: Rc<Broker<E>>,
+        fn handle(
+            broker: Rc<Broker>,
             context: RequestContext,
             reader: Reader,
         ) -> Result<ResponseFuture, RequestError> {
@@ -268,7 +266,7 @@ macro_rules! served {
                     return Ok(Box::pin(async move {
                         $(let mut $memory = consumer_memory(&broker, &context);)?
                         let response = $module::handle(&broker, &context, request $(, &mut $memory)?).await;
-                        respond::<E, requests::$request>(&broker, &context, response)$(.holding($memory))?
+                        respond::<requests::$request>(&broker, &context, response)$(.holding($memory))?
                     }));
                 }
             )*
@@ -397,8 +395,8 @@ pub fn is_pipelined(frame: &[u8]) -> bool {
 ///
 /// # Errors
 /// [`RequestError`] if the connection must be closed.
-pub fn dispatch<E: Env>(
-    broker: &Rc<Broker<E>>,
+pub fn dispatch(
+    broker: &Rc<Broker>,
     peer: &Rc<Peer>,
     frame: Bytes,
     received: Nanos,
@@ -448,8 +446,8 @@ pub fn dispatch<E: Env>(
     }
 }
 
-fn forward_or_handle<E: Env>(
-    broker: Rc<Broker<E>>,
+fn forward_or_handle(
+    broker: Rc<Broker>,
     context: RequestContext,
     reader: Reader,
 ) -> Result<ResponseFuture, RequestError> {
@@ -468,8 +466,8 @@ struct FrameInfo {
     bytes: usize,
 }
 
-fn produce<E: Env>(
-    broker: &Rc<Broker<E>>,
+fn produce(
+    broker: &Rc<Broker>,
     mut context: RequestContext,
     reader: Reader,
     frame: FrameInfo,
@@ -513,8 +511,8 @@ fn produce<E: Env>(
     })))
 }
 
-fn fetch<E: Env>(
-    broker: Rc<Broker<E>>,
+fn fetch(
+    broker: Rc<Broker>,
     context: RequestContext,
     reader: Reader,
     received: Nanos,
@@ -540,7 +538,7 @@ fn fetch<E: Env>(
 }
 
 /// An empty reservation for the records of a consumer.
-fn consumer_memory<E: Env>(broker: &Broker<E>, context: &RequestContext) -> Reservation {
+fn consumer_memory(broker: &Broker, context: &RequestContext) -> Reservation {
     match context.peer.is_reading.get() {
         true => broker.response_memory.active_readers().reservation(),
         false => broker.response_memory.unproven_readers().reservation(),
@@ -567,8 +565,8 @@ fn count_errors(metrics: &Metrics, api: ApiKey, response: &impl Wire) {
 }
 
 /// Encodes the response to a request that is not pipelined, with its throttle time.
-fn respond<E: Env, R: Request>(
-    broker: &Broker<E>,
+fn respond<R: Request>(
+    broker: &Broker,
     context: &RequestContext,
     mut response: R::Response,
 ) -> Outcome {

@@ -7,18 +7,17 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use futures_lite::future::zip;
-use millrace_engine::io::Env;
-use millrace_engine::metadata::configs::ResourceKind;
-use millrace_engine::types::NodeId;
+use millrace_config::BrokerConfig;
+use millrace_config::cluster::NodeSecurity;
+use millrace_config::listeners::SecurityProtocol;
+use millrace_formats::types::NodeId;
+use millrace_metadata::configs::ResourceKind;
 
 use super::authorization::{Operation, Resource};
 use super::describe_configs::state;
 use super::{Broker, RequestContext, controller_logins, on_shard};
 use crate::cluster::connection::{HostPort, NodeErrorCause, broker_address};
 use crate::cluster::login_trial::{Answer, after_restart, try_logins};
-use crate::config::BrokerConfig;
-use crate::config::cluster::NodeSecurity;
-use crate::config::listeners::SecurityProtocol;
 use crate::protocol::messages::describe_configs::{
     DescribeConfigsResponseConfig, DescribeConfigsResponseResource,
 };
@@ -83,7 +82,7 @@ fn has_logins(config: &BrokerConfig) -> bool {
 }
 
 /// Begins the regular trials. When this returns, the readiness of the broker reflects whether it has a valid password.
-pub(crate) async fn watch<E: Env>(broker: &Rc<Broker<E>>) {
+pub(crate) async fn watch(broker: &Rc<Broker>) {
     if broker.client.shard() != 0 || !has_logins(&broker.config) {
         return;
     }
@@ -104,7 +103,7 @@ pub(crate) async fn watch<E: Env>(broker: &Rc<Broker<E>>) {
     });
 }
 
-async fn try_all<E: Env>(broker: &Broker<E>) -> Findings {
+async fn try_all(broker: &Broker) -> Findings {
     let of_stores = load_stores(broker).await;
     let ids: Vec<_> = {
         let image = broker.image();
@@ -126,7 +125,7 @@ async fn try_all<E: Env>(broker: &Broker<E>) -> Findings {
     findings
 }
 
-async fn try_brokers<E: Env>(broker: &Broker<E>, ids: &[NodeId]) -> Findings {
+async fn try_brokers(broker: &Broker, ids: &[NodeId]) -> Findings {
     let cluster = broker.config.cluster.as_ref().filter(|it| is_secured(&it.broker_security));
     let Some(cluster) = cluster else { return Findings::new() };
     let (env, image) = (broker.client.env(), broker.image());
@@ -154,7 +153,7 @@ async fn try_brokers<E: Env>(broker: &Broker<E>, ids: &[NodeId]) -> Findings {
     findings
 }
 
-async fn try_controllers<E: Env>(broker: &Broker<E>) -> Findings {
+async fn try_controllers(broker: &Broker) -> Findings {
     let secured = controllers(&broker.config).filter(|(security, _)| is_secured(security));
     let Some((security, addresses)) = secured else { return Findings::new() };
     let env = broker.client.env();
@@ -174,7 +173,7 @@ fn judge(nodes: Vec<String>, answers: &[Answer]) -> Findings {
 }
 
 /// A trial just after a change of the files must use the new certificates.
-async fn load_stores<E: Env>(broker: &Broker<E>) -> Findings {
+async fn load_stores(broker: &Broker) -> Findings {
     // The broker of the process looks after them.
     if broker.controller.is_some() && broker.config.has_broker() {
         return Findings::new();
@@ -188,7 +187,7 @@ async fn load_stores<E: Env>(broker: &Broker<E>) -> Findings {
 }
 
 /// If the files have no valid login, the trials use the current one, and so say nothing about a restart.
-async fn read_logins<E: Env>(broker: &Broker<E>) -> Findings {
+async fn read_logins(broker: &Broker) -> Findings {
     let to_brokers = broker.config.cluster.as_ref().map(|it| &it.broker_security);
     let to_controllers = controllers(&broker.config).map(|it| it.0);
     let mut findings = Findings::new();
@@ -203,7 +202,7 @@ async fn read_logins<E: Env>(broker: &Broker<E>) -> Findings {
     findings
 }
 
-async fn findings<E: Env>(broker: Rc<Broker<E>>, is_fresh: bool) -> Findings {
+async fn findings(broker: Rc<Broker>, is_fresh: bool) -> Findings {
     if !is_fresh {
         return broker.node_logins.latest.borrow().clone();
     }
@@ -214,8 +213,8 @@ async fn findings<E: Env>(broker: Rc<Broker<E>>, is_fresh: bool) -> Findings {
 }
 
 /// The entries of a controller that runs without a broker.
-async fn of_controller<E: Env>(
-    broker: &Broker<E>,
+async fn of_controller(
+    broker: &Broker,
     id: NodeId,
     request: &DescribeConfigsRequest,
 ) -> Vec<DescribeConfigsResponseConfig> {
@@ -229,8 +228,8 @@ async fn of_controller<E: Env>(
 }
 
 /// Answers a request for the findings. Describe on the cluster suffices, as for the rest of `health --restart`.
-pub(super) async fn describe<E: Env>(
-    broker: &Rc<Broker<E>>,
+pub(super) async fn describe(
+    broker: &Rc<Broker>,
     context: &RequestContext,
     request: &DescribeConfigsRequest,
 ) -> Option<DescribeConfigsResponse> {

@@ -7,11 +7,10 @@
 
 use std::collections::VecDeque;
 
-use millrace_engine::group::call::{
+use millrace_coordinators::group::call::{
     GroupError, OffsetCommitCall, OffsetCommitPartition, OffsetCommitTopic, TopicResults,
 };
-use millrace_engine::io::Env;
-use millrace_engine::metadata::MetadataImage;
+use millrace_metadata::MetadataImage;
 
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
@@ -23,8 +22,8 @@ use crate::protocol::messages::offset_commit::{
 };
 use crate::protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: OffsetCommitRequest,
 ) -> OffsetCommitResponse {
@@ -161,9 +160,10 @@ fn error_code(version: i16, error: &GroupError) -> ErrorCode {
 
 #[cfg(test)]
 mod tests {
+    use millrace_formats::types::Uuid;
+
     use super::*;
     use crate::protocol::messages::offset_commit::OffsetCommitRequestPartition;
-    use millrace_engine::types::Uuid;
 
     #[test]
     fn offsets_of_unknown_and_unauthorized_topics_are_rejected() {

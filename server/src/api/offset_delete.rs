@@ -5,9 +5,8 @@
 
 use std::collections::VecDeque;
 
-use millrace_engine::group::call::{OffsetDeleteCall, TopicResults};
-use millrace_engine::io::Env;
-use millrace_engine::metadata::MetadataImage;
+use millrace_coordinators::group::call::{OffsetDeleteCall, TopicResults};
+use millrace_metadata::MetadataImage;
 
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
@@ -19,8 +18,8 @@ use crate::protocol::messages::offset_delete::{
 };
 use crate::protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: OffsetDeleteRequest,
 ) -> OffsetDeleteResponse {
@@ -30,8 +29,8 @@ pub(super) async fn handle<E: Env>(
     })
 }
 
-async fn delete<E: Env>(
-    broker: &Broker<E>,
+async fn delete(
+    broker: &Broker,
     context: &RequestContext,
     request: OffsetDeleteRequest,
 ) -> Result<OffsetDeleteResponse, ErrorCode> {

@@ -10,12 +10,11 @@
 
 use std::collections::BTreeSet;
 
-use millrace_engine::group::call::{
+use millrace_coordinators::group::call::{
     OffsetFetchCall, OffsetFetchTopic, PartitionOffset, TopicOffsets,
 };
-use millrace_engine::io::Env;
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::types::TopicId;
+use millrace_formats::types::TopicId;
+use millrace_metadata::MetadataImage;
 
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
@@ -28,8 +27,8 @@ use crate::protocol::messages::offset_fetch::{
 };
 use crate::protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
@@ -75,8 +74,8 @@ fn legacy_request_group(request: OffsetFetchRequest) -> OffsetFetchRequestGroup 
     }
 }
 
-async fn fetch_group<E: Env>(
-    broker: &Broker<E>,
+async fn fetch_group(
+    broker: &Broker,
     context: &RequestContext,
     group: &OffsetFetchRequestGroup,
     require_stable: bool,
@@ -257,7 +256,7 @@ mod tests {
     #[test]
     fn unknown_topic_ids_are_rejected_and_deleted_topics_are_omitted() {
         let image = MetadataImage::default();
-        let id = millrace_engine::types::Uuid(7);
+        let id = millrace_formats::types::Uuid(7);
         let requested = group(id).topics.expect("there is a topic").remove(0);
         let unknown = find_topic(10, &image, &requested);
         assert_eq!(unknown.expect_err("the id is unknown"), ErrorCode::UnknownTopicId);

@@ -3,9 +3,8 @@
 //! Looks up the end offsets of leader epochs (KIP-101). Consumers use them to detect that records they have read
 //! were truncated (KIP-320).
 
-use millrace_engine::io::Env;
 use millrace_engine::shard::call::{EpochEnd, EpochQuery, FindEpochEnds, ReadError};
-use millrace_engine::types::TopicPartition;
+use millrace_formats::types::TopicPartition;
 
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
@@ -17,8 +16,8 @@ use crate::protocol::messages::offset_for_leader_epoch::{
     OffsetForLeaderEpochResponsePartition, OffsetForLeaderEpochResponseTopic,
 };
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {

@@ -4,27 +4,26 @@ use std::any::Any;
 use std::pin::Pin;
 use std::rc::Rc;
 
-use millrace_engine::io::Env;
 use millrace_engine::shard::call::CallServer;
-use millrace_engine::types::ShardId;
+use millrace_formats::types::ShardId;
 
 use super::Broker;
 
 /// The result of work that has started.
 pub(crate) type Started<T> = Pin<Box<dyn Future<Output = T>>>;
 
-type Work<E> = Box<dyn FnOnce(Rc<Broker<E>>) -> Started<Box<dyn Any + Send>> + Send>;
+type Work = Box<dyn FnOnce(Rc<Broker>) -> Started<Box<dyn Any + Send>> + Send>;
 
 /// Calls `work` on a shard, in the order of these calls, and even if the result is dropped. The future of `work` may then be dropped too.
-pub(crate) fn on_shard<E: Env, T: Send + 'static, F: Future<Output = T> + 'static>(
-    broker: &Rc<Broker<E>>,
+pub(crate) fn on_shard<T: Send + 'static, F: Future<Output = T> + 'static>(
+    broker: &Rc<Broker>,
     shard: ShardId,
-    work: impl FnOnce(Rc<Broker<E>>) -> F + Send + 'static,
+    work: impl FnOnce(Rc<Broker>) -> F + Send + 'static,
 ) -> Started<T> {
     if shard == broker.client.shard() {
         return Box::pin(work(Rc::clone(broker)));
     }
-    let work: Work<E> = Box::new(|broker| {
+    let work: Work = Box::new(|broker| {
         let started = work(broker);
         Box::pin(async move { Box::new(started.await) as Box<dyn Any + Send> })
     });
@@ -35,10 +34,10 @@ pub(crate) fn on_shard<E: Env, T: Send + 'static, F: Future<Output = T> + 'stati
 }
 
 /// Like [`on_shard`], for work without a result.
-pub(crate) fn tell_shard<E: Env>(
-    broker: &Rc<Broker<E>>,
+pub(crate) fn tell_shard(
+    broker: &Rc<Broker>,
     shard: ShardId,
-    work: impl FnOnce(&Rc<Broker<E>>) + Send + 'static,
+    work: impl FnOnce(&Rc<Broker>) + Send + 'static,
 ) {
     drop(on_shard(broker, shard, |broker| {
         work(&broker);
@@ -47,10 +46,10 @@ pub(crate) fn tell_shard<E: Env>(
 }
 
 /// Does the work that other shards send, until the shard stops.
-pub async fn serve_other_shards<E: Env>(broker: Rc<Broker<E>>) {
+pub async fn serve_other_shards(broker: Rc<Broker>) {
     loop {
         for (caller, CallServer(work)) in broker.client.next_server_calls().await {
-            let started = match work.downcast::<Work<E>>() {
+            let started = match work.downcast::<Work>() {
                 Ok(work) => work(Rc::clone(&broker)),
                 Err(other) => broker
                     .tiering

@@ -6,8 +6,8 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use millrace_engine::codec::Str;
-use millrace_engine::types::{Nanos, ShardId};
+use millrace_formats::codec::Str;
+use millrace_formats::types::{Nanos, ShardId};
 
 use super::activity::ConnectionActivity;
 use super::authorization::Grants;

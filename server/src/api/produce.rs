@@ -11,23 +11,21 @@ use std::future::Future;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use millrace_engine::codec::{Records, Str};
-use millrace_engine::io::Env;
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::controller::topic_name::is_internal;
-use millrace_engine::metadata::topics::TopicImage;
 use millrace_engine::partition::AppendError;
 use millrace_engine::shard::call::{Acks, Append, AppendItem, AppendOrigin, AppendReply, Appended};
 use millrace_engine::shard::stages::AppendTimes;
-use millrace_engine::types::{NodeId, TopicPartition, Uuid};
-
+use millrace_formats::codec::{Records, Str};
+use millrace_formats::types::{NodeId, TopicPartition, Uuid};
+use millrace_io::event::Slot;
+use millrace_metadata::MetadataImage;
+use millrace_metadata::controller::topic_name::is_internal;
+use millrace_metadata::topics::TopicImage;
 pub use transactional::WaitingProduces;
 
 use super::activity::{Batch, Role, Tally};
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext, RequestError};
 use crate::error_mapping::{ToErrorCode, record_errors};
-use crate::event::Slot;
 use crate::fanout::Scatter;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::produce::{
@@ -67,18 +65,18 @@ pub struct ProduceResult {
 }
 
 /// How the batches of a request get to their shards.
-enum Sending<E: Env> {
-    AtOnce(Scatter<E, Append>),
-    Later(Rc<Slot<transactional::Sent<E>>>),
+enum Sending {
+    AtOnce(Scatter<Append>),
+    Later(Rc<Slot<transactional::Sent>>),
 }
 
 /// Sends the batches to their shards, in the order of the connection's requests, and returns a future that waits for the results. Its
 /// result is `None` if the client does not expect a response (`acks=0`).
-pub fn start<E: Env>(
-    ctx: &Rc<Broker<E>>,
+pub fn start(
+    ctx: &Rc<Broker>,
     meta: &RequestContext,
     request: ProduceRequest,
-) -> impl Future<Output = Result<Option<ProduceResult>, RequestError>> + use<E> {
+) -> impl Future<Output = Result<Option<ProduceResult>, RequestError>> + use<> {
     let request_acks = request.acks;
     let acks = match request_acks {
         0 => Acks::None,
@@ -131,8 +129,8 @@ pub fn start<E: Env>(
 }
 
 /// Returns the state of every partition, and the batches to send.
-fn validate<E: Env>(
-    ctx: &Broker<E>,
+fn validate(
+    ctx: &Broker,
     meta: &RequestContext,
     request: ProduceRequest,
     request_error: Option<PartitionError>,
@@ -260,8 +258,8 @@ impl ProduceValidator {
     }
 }
 
-fn response<E: Env>(
-    ctx: &Broker<E>,
+fn response(
+    ctx: &Broker,
     meta: &RequestContext,
     topics: Vec<TopicOutcome>,
     results: Vec<Result<Appended, AppendError>>,
@@ -318,7 +316,7 @@ fn partition_error(
 
 fn append_error(index: i32, error: &AppendError) -> ProduceResponsePartition {
     let record_error =
-        |record: &millrace_engine::record::validate::RejectedRecord| ProduceResponseRecordError {
+        |record: &millrace_formats::record::validate::RejectedRecord| ProduceResponseRecordError {
             batch_index: record.batch_index,
             batch_index_error_message: Some(record.reason.to_string().into()),
         };
@@ -330,11 +328,7 @@ fn append_error(index: i32, error: &AppendError) -> ProduceResponsePartition {
 }
 
 /// Adds the current leaders of partitions that this broker does not lead (KIP-951).
-fn add_current_leaders<E: Env>(
-    ctx: &Broker<E>,
-    meta: &RequestContext,
-    response: &mut ProduceResponse,
-) {
+fn add_current_leaders(ctx: &Broker, meta: &RequestContext, response: &mut ProduceResponse) {
     let image = ctx.image();
     for topic in &mut response.responses {
         let is_elsewhere = |partition: &&mut ProduceResponsePartition| {
@@ -374,8 +368,8 @@ fn first_error(response: &ProduceResponse) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use millrace_engine::record::builder::{BatchOptions, single_record};
-    use millrace_engine::types::Nanos;
+    use millrace_formats::record::builder::{BatchOptions, single_record};
+    use millrace_formats::types::Nanos;
 
     use super::*;
     use crate::api::{Outcome, dispatch, simulated_broker};

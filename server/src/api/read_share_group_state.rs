@@ -2,7 +2,7 @@
 //!
 //! Returns the state of share partitions to their leader, and fences earlier leaders.
 
-use millrace_engine::share::coordinator::{StateError, StateOperation, StateReply};
+use millrace_coordinators::share::coordinator::{StateError, StateOperation, StateReply};
 
 pub(super) use super::share::state_requests::handle;
 use super::share::state_requests::{StateRequest, to_wire};

@@ -5,8 +5,7 @@
 
 use std::rc::Rc;
 
-use millrace_engine::io::Env;
-use millrace_engine::share::coordinator::{StateError, StateOperation, StateReply};
+use millrace_coordinators::share::coordinator::{StateError, StateOperation, StateReply};
 
 use super::share::notices;
 use super::share::state_requests::{self, StateRequest};
@@ -16,8 +15,8 @@ use crate::protocol::messages::read_share_group_state_summary::{
     ReadShareGroupStateSummaryResponsePartition,
 };
 
-pub(super) async fn handle<E: Env>(
-    broker: &Rc<Broker<E>>,
+pub(super) async fn handle(
+    broker: &Rc<Broker>,
     context: &RequestContext,
     request: ReadShareGroupStateSummaryRequest,
 ) -> ReadShareGroupStateSummaryResponse {

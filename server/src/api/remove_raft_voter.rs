@@ -2,15 +2,13 @@
 //!
 //! Removes a voter of the metadata log (KIP-853). A single node answers like a Kafka cluster with a static quorum.
 
-use millrace_engine::io::Env;
-
 use super::add_raft_voter::quorum_to_change;
 use super::forwarding::Forwarded;
 use super::{Broker, RequestContext};
 use crate::protocol::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: RemoveRaftVoterRequest,
 ) -> RemoveRaftVoterResponse {

@@ -2,14 +2,12 @@
 //!
 //! The response is that of a Kafka broker without delegation tokens.
 
-use millrace_engine::io::Env;
-
 use super::create_delegation_token::{NO_TIMESTAMP, refusal};
 use super::{Broker, RequestContext};
 use crate::protocol::messages::{RenewDelegationTokenRequest, RenewDelegationTokenResponse};
 
-pub(super) async fn handle<E: Env>(
-    _broker: &Broker<E>,
+pub(super) async fn handle(
+    _broker: &Broker,
     context: &RequestContext,
     _request: RenewDelegationTokenRequest,
 ) -> RenewDelegationTokenResponse {

@@ -2,14 +2,12 @@
 //!
 //! Carries one token of the mechanism that SaslHandshake has chosen.
 
-use millrace_engine::io::Env;
-
 use super::{Broker, RequestContext, sasl};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: SaslAuthenticateRequest,
 ) -> SaslAuthenticateResponse {

@@ -2,16 +2,14 @@
 //!
 //! Chooses the mechanism of a first or a repeated authentication. After version 0 the tokens follow without requests around them.
 
-use millrace_engine::io::Env;
-
 use super::stage::Stage;
 use super::{Broker, RequestContext, sasl};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
 use crate::sasl::server::quoted;
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: SaslHandshakeRequest,
 ) -> SaslHandshakeResponse {

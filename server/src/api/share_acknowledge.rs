@@ -5,8 +5,6 @@
 
 use std::rc::Rc;
 
-use millrace_engine::io::Env;
-
 use super::api_error::ApiError;
 use super::grouping::by_topic;
 use super::share::acknowledgements::Acknowledgements;
@@ -20,8 +18,8 @@ use crate::protocol::messages::share_acknowledge::{
 };
 use crate::protocol::messages::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Rc<Broker<E>>,
+pub(super) async fn handle(
+    broker: &Rc<Broker>,
     context: &RequestContext,
     request: ShareAcknowledgeRequest,
 ) -> ShareAcknowledgeResponse {
@@ -32,8 +30,8 @@ pub(super) async fn handle<E: Env>(
     })
 }
 
-async fn acknowledge<E: Env>(
-    broker: &Rc<Broker<E>>,
+async fn acknowledge(
+    broker: &Rc<Broker>,
     context: &RequestContext,
     request: ShareAcknowledgeRequest,
 ) -> Result<ShareAcknowledgeResponse, ApiError> {

@@ -6,10 +6,9 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use millrace_engine::codec::Records;
-use millrace_engine::io::Env;
-use millrace_engine::metadata::quota_kind::QuotaKind;
-use millrace_engine::types::TopicPartition;
+use millrace_formats::codec::Records;
+use millrace_formats::types::TopicPartition;
+use millrace_metadata::quota_kind::QuotaKind;
 
 use super::activity::{Role, Tally};
 use super::api_error::ApiError;
@@ -36,8 +35,8 @@ const RECORD_LIMIT_MODE: i8 = 1;
 type Partitions = BTreeMap<TopicPartition, ShareFetchResponsePartition>;
 
 /// `memory` is the reservation for the records.
-pub(super) async fn handle<E: Env>(
-    broker: &Rc<Broker<E>>,
+pub(super) async fn handle(
+    broker: &Rc<Broker>,
     context: &RequestContext,
     request: ShareFetchRequest,
     memory: &mut Reservation,
@@ -59,7 +58,7 @@ pub(super) async fn handle<E: Env>(
     }
 }
 
-fn limits<E: Env>(broker: &Broker<E>, request: &ShareFetchRequest) -> Limits {
+fn limits(broker: &Broker, request: &ShareFetchRequest) -> Limits {
     let bytes_cap = usize::try_from(broker.config.fetch.bytes_max).unwrap_or(usize::MAX);
     let is_strict = request.share_acquire_mode == RECORD_LIMIT_MODE;
     let is_divided = !is_strict && request.batch_size > 0;
@@ -119,8 +118,8 @@ fn take_session_change(request: &mut ShareFetchRequest) -> Result<SessionChange,
     Ok(change)
 }
 
-async fn fetch<E: Env>(
-    broker: &Rc<Broker<E>>,
+async fn fetch(
+    broker: &Rc<Broker>,
     context: &RequestContext,
     mut request: ShareFetchRequest,
     mut limits: Limits,
@@ -206,7 +205,7 @@ fn count_partitions(tally: &Tally<'_>, session: &SessionView, partitions: &Parti
     }
 }
 
-fn add_records<E: Env>(broker: &Broker<E>, partitions: &mut Partitions, delivered: Delivered) {
+fn add_records(broker: &Broker, partitions: &mut Partitions, delivered: Delivered) {
     for (id, acquired) in delivered {
         let partition = partitions.entry(id).or_default();
         partition.records = Records::from(acquired.records);

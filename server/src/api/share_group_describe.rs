@@ -3,9 +3,8 @@
 //! Describes the epochs, members and assignments of share groups (KIP-932). A group with partitions of a topic that the client may not
 //! describe is not shown.
 
-use millrace_engine::codec::Str;
-use millrace_engine::group::share::call::ShareDescribeCall;
-use millrace_engine::io::Env;
+use millrace_coordinators::group::share::call::ShareDescribeCall;
+use millrace_formats::codec::Str;
 
 use super::api_error::ApiError;
 use super::epoch_groups::{self, SHARE, authorize_assignments, described_assignment};
@@ -15,8 +14,8 @@ use crate::protocol::messages::share_group_describe::{
 };
 use crate::protocol::messages::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: ShareGroupDescribeRequest,
 ) -> ShareGroupDescribeResponse {
@@ -33,8 +32,8 @@ pub(super) async fn handle<E: Env>(
     ShareGroupDescribeResponse { groups: groups.collect(), ..Default::default() }
 }
 
-async fn describe<E: Env>(
-    broker: &Broker<E>,
+async fn describe(
+    broker: &Broker,
     context: &RequestContext,
     group_id: &str,
 ) -> Result<ShareGroupDescribeResponseGroup, ApiError> {

@@ -5,16 +5,15 @@
 
 use std::rc::Rc;
 
-use millrace_engine::group::epochs::{JOIN_EPOCH, LEAVE_EPOCH};
-use millrace_engine::group::share::all_partitions;
-use millrace_engine::group::share::call::{
+use millrace_coordinators::group::epochs::{JOIN_EPOCH, LEAVE_EPOCH};
+use millrace_coordinators::group::share::all_partitions;
+use millrace_coordinators::group::share::call::{
     JoinPoint, JoinPoints, ShareHeartbeatCall, ShareHeartbeatReply, StartOffsets,
 };
-use millrace_engine::io::Env;
+use millrace_coordinators::share::config::OffsetReset;
+use millrace_coordinators::share::state::UNSET_START;
 use millrace_engine::shard::call::Isolation;
-use millrace_engine::share::config::OffsetReset;
-use millrace_engine::share::state::UNSET_START;
-use millrace_engine::types::Nanos;
+use millrace_formats::types::Nanos;
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
@@ -29,8 +28,8 @@ const WAIT_MS_MAX: u64 = 2_000;
 /// The longest pause between two looks at the group during that wait.
 const POLL_MS_MAX: u64 = 64;
 
-pub(super) async fn handle<E: Env>(
-    broker: &Rc<Broker<E>>,
+pub(super) async fn handle(
+    broker: &Rc<Broker>,
     context: &RequestContext,
     request: ShareGroupHeartbeatRequest,
 ) -> ShareGroupHeartbeatResponse {
@@ -51,8 +50,8 @@ pub(super) async fn handle<E: Env>(
     }
 }
 
-fn checked_call<E: Env>(
-    broker: &Broker<E>,
+fn checked_call(
+    broker: &Broker,
     context: &RequestContext,
     request: &ShareGroupHeartbeatRequest,
 ) -> Result<ShareHeartbeatCall, ApiError> {
@@ -90,8 +89,8 @@ fn checked_call<E: Env>(
     })
 }
 
-async fn heartbeat<E: Env>(
-    broker: &Rc<Broker<E>>,
+async fn heartbeat(
+    broker: &Rc<Broker>,
     mut call: ShareHeartbeatCall,
 ) -> Result<ShareHeartbeatReply, ApiError> {
     super::update_features::store_if_implied(broker, SHARE.feature).await;
@@ -119,8 +118,8 @@ async fn heartbeat<E: Env>(
 }
 
 /// Calls the coordinator, and starts the change that it hands out.
-async fn send<E: Env>(
-    broker: &Rc<Broker<E>>,
+async fn send(
+    broker: &Rc<Broker>,
     call: ShareHeartbeatCall,
 ) -> Result<ShareHeartbeatReply, ApiError> {
     let (env, broker) = (broker.client.env(), Rc::clone(broker));
@@ -144,8 +143,8 @@ async fn send<E: Env>(
 }
 
 /// Resolves `latest` for the topics of a call. Left to the first fetch, it would skip the records that arrive until then.
-async fn start_offsets<E: Env>(
-    broker: &Broker<E>,
+async fn start_offsets(
+    broker: &Broker,
     call: &ShareHeartbeatCall,
     deadline: Nanos,
 ) -> (StartOffsets, JoinPoints) {

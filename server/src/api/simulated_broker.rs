@@ -6,21 +6,21 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::mpsc::channel;
 
+use millrace_config::{BrokerConfig, HostEnvironment, load};
 use millrace_engine::boot::{
     BrokerSignals, EngineSettings, ShardServer, connect_shards, run_shard,
 };
-use millrace_engine::codec::{Message, Reader};
-use millrace_engine::io::Env;
-use millrace_engine::io::sim::{Sim, SimEnv};
-use millrace_engine::metadata::record::Endpoint;
-use millrace_engine::topic_config::TopicConfig;
-use millrace_engine::types::Nanos;
+use millrace_formats::codec::{Message, Reader};
+use millrace_formats::types::Nanos;
+use millrace_io::Env;
+use millrace_io::sim::Sim;
+use millrace_metadata::record::Endpoint;
+use millrace_metadata::topic_config::TopicConfig;
 
 use super::authorization::Authorizer;
 use super::{Broker, Outcome, Peer, Principal, dispatch};
 use crate::cluster::controller_channel::ControllerChannel;
 use crate::cluster::forwarding::Controllers;
-use crate::config::{BrokerConfig, HostEnvironment, load};
 use crate::metrics::Counters;
 use crate::protocol::frame::{SIZE_BYTES, request_frame};
 use crate::protocol::header::get_response_header;
@@ -34,7 +34,7 @@ use crate::protocol::messages::{CreateTopicsRequest, CreateTopicsResponse, Reque
 #[derive(Clone)]
 pub struct Client {
     /// The broker.
-    pub broker: Rc<Broker<SimEnv>>,
+    pub broker: Rc<Broker>,
     /// The client, as the broker sees it.
     pub peer: Rc<Peer>,
 }
@@ -51,7 +51,7 @@ impl Client {
     }
 
     /// An anonymous client of this broker.
-    pub fn new(broker: Broker<SimEnv>) -> Self {
+    pub fn new(broker: Broker) -> Self {
         let peer = Rc::new(Peer::new(None, "PLAINTEXT".into(), Some(Principal::ANONYMOUS)));
         Self { broker: Rc::new(broker), peer }
     }
@@ -134,7 +134,7 @@ pub fn run<F>(
     let signals = BrokerSignals::new(wakes.clone());
     let is_done = Rc::new(Cell::new(false));
     let done = Rc::clone(&is_done);
-    let serve: ShardServer<SimEnv> = Box::new(move |client, identity| {
+    let serve: ShardServer = Box::new(move |client, identity| {
         Box::pin(async move {
             let mut broker = Broker::new(client, config, &identity.cluster_id, Counters::new(0));
             broker.authorizer = authorizer.or(broker.authorizer.take());

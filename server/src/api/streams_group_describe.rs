@@ -5,12 +5,13 @@
 
 use std::collections::BTreeSet;
 
-use millrace_engine::codec::Str;
-use millrace_engine::group::streams::ASSIGNOR_NAME;
-use millrace_engine::group::streams::call::{DescribedStreamsMember, StreamsDescribeCall};
-use millrace_engine::group::streams::task::{TaskId, TaskOffsets, Tasks};
-use millrace_engine::group::streams::topology::{InternalTopic, KeyValue, Subtopology, Topology};
-use millrace_engine::io::Env;
+use millrace_coordinators::group::streams::ASSIGNOR_NAME;
+use millrace_coordinators::group::streams::call::{DescribedStreamsMember, StreamsDescribeCall};
+use millrace_coordinators::group::streams::task::{TaskId, TaskOffsets, Tasks};
+use millrace_coordinators::group::streams::topology::{
+    InternalTopic, KeyValue, Subtopology, Topology,
+};
+use millrace_formats::codec::Str;
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
@@ -30,8 +31,8 @@ use crate::protocol::messages::{StreamsGroupDescribeRequest, StreamsGroupDescrib
 /// The status of a description of the topology that was asked for. Only a plug-in of Kafka stores them.
 const DESCRIPTION_NOT_STORED: i8 = 1;
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: StreamsGroupDescribeRequest,
 ) -> StreamsGroupDescribeResponse {
@@ -49,8 +50,8 @@ pub(super) async fn handle<E: Env>(
     StreamsGroupDescribeResponse { groups: groups.collect(), ..Default::default() }
 }
 
-async fn describe<E: Env>(
-    broker: &Broker<E>,
+async fn describe(
+    broker: &Broker,
     context: &RequestContext,
     group_id: &str,
     topology_description_status: i8,

@@ -7,22 +7,21 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use millrace_engine::codec::{DecodeError, Message, Reader, Str};
-use millrace_engine::group::epochs::JOIN_EPOCH;
-use millrace_engine::group::streams::call::{
+use millrace_coordinators::group::epochs::JOIN_EPOCH;
+use millrace_coordinators::group::streams::call::{
     EndpointPartitions, StatusCode, StreamsHeartbeatCall, StreamsHeartbeatReply,
 };
-use millrace_engine::group::streams::record::Endpoint;
-use millrace_engine::group::streams::task::{
+use millrace_coordinators::group::streams::record::Endpoint;
+use millrace_coordinators::group::streams::task::{
     Role, SUBTOPOLOGY_ID_BYTES_MAX, TASKS_MAX, TaskId, TaskOffsets, Tasks, by_subtopology, tasks_of,
 };
-use millrace_engine::group::streams::topology::{InternalTopic, KeyValue, Topology, summary};
-use millrace_engine::io::Env;
-use millrace_engine::metadata::configs::Configs;
-use millrace_engine::metadata::controller::call::NewTopic;
-use millrace_engine::metadata::controller::{CALL_PARTITIONS_MAX, topic_name};
-use millrace_engine::metadata::group_config::GroupOverrides;
-use millrace_engine::metadata::support::assignor_refusal;
+use millrace_coordinators::group::streams::topology::{InternalTopic, KeyValue, Topology, summary};
+use millrace_formats::codec::{DecodeError, Message, Reader, Str};
+use millrace_metadata::configs::Configs;
+use millrace_metadata::controller::call::NewTopic;
+use millrace_metadata::controller::{CALL_PARTITIONS_MAX, topic_name};
+use millrace_metadata::group_config::GroupOverrides;
+use millrace_metadata::support::assignor_refusal;
 
 use super::api_error::{ApiError, shortened};
 use super::authorization::{Operation, Resource};
@@ -43,8 +42,8 @@ const TOPOLOGY_BYTES_MAX: usize = 4 << 20;
 /// Kafka Streams uses at most five for the placement of tasks.
 const CLIENT_TAGS_MAX: usize = 1_000;
 
-pub(super) async fn handle<E: Env>(
-    broker: &Rc<Broker<E>>,
+pub(super) async fn handle(
+    broker: &Rc<Broker>,
     context: &RequestContext,
     request: StreamsGroupHeartbeatRequest,
 ) -> StreamsGroupHeartbeatResponse {
@@ -55,8 +54,8 @@ pub(super) async fn handle<E: Env>(
 }
 
 /// Answers a request that exceeds the memory limit for decoding. If its connection were closed, Kafka Streams would repeat it for ever.
-pub(super) fn refuse_huge<E: Env>(
-    broker: Rc<Broker<E>>,
+pub(super) fn refuse_huge(
+    broker: Rc<Broker>,
     context: RequestContext,
     error: RequestError,
 ) -> Result<ResponseFuture, RequestError> {
@@ -64,7 +63,7 @@ pub(super) fn refuse_huge<E: Env>(
         return Err(error);
     };
     Ok(Box::pin(async move {
-        respond::<E, StreamsGroupHeartbeatRequest>(&broker, &context, refusal(too_large()))
+        respond::<StreamsGroupHeartbeatRequest>(&broker, &context, refusal(too_large()))
     }))
 }
 
@@ -80,8 +79,8 @@ fn too_large() -> ApiError {
     ApiError::with_message(ErrorCode::StreamsInvalidTopology, "The topology is too large.")
 }
 
-async fn heartbeat<E: Env>(
-    broker: &Rc<Broker<E>>,
+async fn heartbeat(
+    broker: &Rc<Broker>,
     context: &RequestContext,
     request: &StreamsGroupHeartbeatRequest,
 ) -> Result<StreamsHeartbeatReply, ApiError> {
@@ -241,8 +240,8 @@ fn task_offsets(offsets: &[StreamsTaskOffset]) -> TaskOffsets {
 }
 
 /// Starts to create as many as the controller accepts at once. Returns why it does not.
-fn create_internal_topics<E: Env>(
-    broker: &Rc<Broker<E>>,
+fn create_internal_topics(
+    broker: &Rc<Broker>,
     context: &RequestContext,
     missing: Vec<InternalTopic>,
 ) -> Option<String> {

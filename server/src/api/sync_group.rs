@@ -3,8 +3,7 @@
 //! Fetches the assignment of a member. The group leader also submits the assignments of all members. The response
 //! is sent when the assignment is durable. From version 5, the protocol type and name are required (KIP-559).
 
-use millrace_engine::group::call::SyncCall;
-use millrace_engine::io::Env;
+use millrace_coordinators::group::call::SyncCall;
 
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
@@ -12,8 +11,8 @@ use crate::fanout;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: SyncGroupRequest,
 ) -> SyncGroupResponse {
@@ -23,8 +22,8 @@ pub(super) async fn handle<E: Env>(
     })
 }
 
-async fn sync<E: Env>(
-    broker: &Broker<E>,
+async fn sync(
+    broker: &Broker,
     context: &RequestContext,
     request: SyncGroupRequest,
 ) -> Result<SyncGroupResponse, ErrorCode> {

@@ -5,10 +5,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use millrace_engine::group::GroupState;
-use millrace_engine::io::Env;
+use millrace_coordinators::group::GroupState;
 use millrace_engine::shard::inventory::ListGroups;
-use millrace_engine::types::{LeaderEpoch, Nanos};
+use millrace_formats::types::{LeaderEpoch, Nanos};
 
 use super::{Broker, on_shard};
 
@@ -78,7 +77,7 @@ impl Trends {
 }
 
 /// Begins to keep the history of a shard.
-pub(crate) fn watch<E: Env>(broker: &Rc<Broker<E>>) {
+pub(crate) fn watch(broker: &Rc<Broker>) {
     let env = broker.client.env();
     env.spawn(watch_minutes(Rc::clone(broker)));
     if broker.client.shard() == 0 && broker.controllers.is_some() {
@@ -86,7 +85,7 @@ pub(crate) fn watch<E: Env>(broker: &Rc<Broker<E>>) {
     }
 }
 
-async fn watch_elections<E: Env>(broker: Rc<Broker<E>>) {
+async fn watch_elections(broker: Rc<Broker>) {
     let env = broker.client.env();
     while !broker.client.is_stopping() {
         broker.trends.borrow_mut().note_epoch(broker.image().provenance.epoch, env.now());
@@ -94,7 +93,7 @@ async fn watch_elections<E: Env>(broker: Rc<Broker<E>>) {
     }
 }
 
-async fn watch_minutes<E: Env>(broker: Rc<Broker<E>>) {
+async fn watch_minutes(broker: Rc<Broker>) {
     let env = broker.client.env();
     loop {
         env.sleep_until(env.now().plus_ms(MINUTE_MS)).await;
@@ -111,7 +110,7 @@ async fn watch_minutes<E: Env>(broker: Rc<Broker<E>>) {
     }
 }
 
-async fn rebalancing_groups<E: Env>(broker: &Broker<E>) -> Vec<Arc<str>> {
+async fn rebalancing_groups(broker: &Broker) -> Vec<Arc<str>> {
     use GroupState::{Assigning, CompletingRebalance, PreparingRebalance, Reconciling};
     let (mut found, mut after) = (Vec::new(), None);
     loop {
@@ -128,7 +127,7 @@ async fn rebalancing_groups<E: Env>(broker: &Broker<E>) -> Vec<Arc<str>> {
 }
 
 /// The lines that the history of all shards contributes to `conditions.rs`.
-pub(super) async fn conditions<E: Env>(broker: &Rc<Broker<E>>) -> Vec<String> {
+pub(super) async fn conditions(broker: &Rc<Broker>) -> Vec<String> {
     let ask =
         |shard| on_shard(broker, shard, |it| std::future::ready(it.trends.borrow().summary()));
     let calls: Vec<_> = (0..broker.client.shards()).map(ask).collect();

@@ -4,12 +4,11 @@
 //! belong to the transaction, and from version 5 this request adds it. From version 3 the group checks the member (KIP-447). Topics are
 //! identified by name up to version 5, and by id from version 6.
 
-use millrace_engine::coordinator::ProducerIdAndEpoch;
-use millrace_engine::group::call::{
+use millrace_coordinators::coordinator::ProducerIdAndEpoch;
+use millrace_coordinators::group::call::{
     GroupError, OffsetCommitCall, OffsetCommitTopic, TopicResults, TxnOffsetCommitCall,
     TxnOffsetCommitError,
 };
-use millrace_engine::io::Env;
 
 use super::authorization::{Operation, Resource};
 use super::offset_commit::{apply_results, check_topics};
@@ -31,8 +30,8 @@ const ABORTABLE_VERSION: i16 = 4;
 /// The first version with topic ids, `GROUP_ID_NOT_FOUND` and `STALE_MEMBER_EPOCH` (KIP-1319).
 const TOPIC_ID_VERSION: i16 = 6;
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     mut request: TxnOffsetCommitRequest,
 ) -> TxnOffsetCommitResponse {
@@ -56,8 +55,8 @@ pub(super) async fn handle<E: Env>(
     TxnOffsetCommitResponse { topics, ..TxnOffsetCommitResponse::default() }
 }
 
-async fn commit<E: Env>(
-    broker: &Broker<E>,
+async fn commit(
+    broker: &Broker,
     version: i16,
     request: TxnOffsetCommitRequest,
     topics: Vec<OffsetCommitTopic>,

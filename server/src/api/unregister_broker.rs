@@ -3,17 +3,15 @@
 //! Removes the registration of a broker that was shut down for good, which can be in a metadata log that Kafka has
 //! written. Unlike in Kafka, this broker cannot unregister itself while it is running.
 
-use millrace_engine::io::Env;
-
-use millrace_engine::metadata::controller::call::UnregisterBroker;
+use millrace_metadata::controller::call::UnregisterBroker;
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
 use crate::protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: UnregisterBrokerRequest,
 ) -> UnregisterBrokerResponse {
@@ -23,8 +21,8 @@ pub(super) async fn handle<E: Env>(
     UnregisterBrokerResponse { error_code, error_message, ..UnregisterBrokerResponse::default() }
 }
 
-async fn unregister<E: Env>(
-    broker: &Broker<E>,
+async fn unregister(
+    broker: &Broker,
     context: &RequestContext,
     broker_id: i32,
 ) -> Result<(), ApiError> {

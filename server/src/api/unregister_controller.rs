@@ -2,16 +2,15 @@
 //!
 //! Removes the registration of a controller that was shut down for good, which can be in a metadata log that Kafka has written.
 
-use millrace_engine::io::Env;
-use millrace_engine::metadata::controller::call::UnregisterController;
+use millrace_metadata::controller::call::UnregisterController;
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
 use crate::protocol::messages::{UnregisterControllerRequest, UnregisterControllerResponse};
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: UnregisterControllerRequest,
 ) -> UnregisterControllerResponse {

@@ -3,10 +3,9 @@
 //! Changes the levels of finalized features, all or none of them (KIP-584). Instead of an upgrade type, version 0
 //! has a flag that allows safe downgrades. Up to version 1, a successful response has a result for each feature.
 
-use millrace_engine::io::Env;
-use millrace_engine::metadata::controller::call::{FeatureUpdate, StoreFeature, UpdateFeatures};
-use millrace_engine::metadata::features::{KRAFT_VERSION, SHARE_VERSION};
-use millrace_engine::metadata::group_config::check_dead_letters_kept;
+use millrace_metadata::controller::call::{FeatureUpdate, StoreFeature, UpdateFeatures};
+use millrace_metadata::features::{KRAFT_VERSION, SHARE_VERSION};
+use millrace_metadata::group_config::check_dead_letters_kept;
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
@@ -21,8 +20,8 @@ use crate::protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 const UPGRADE: i8 = 1;
 const SAFE_DOWNGRADE: i8 = 2;
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: UpdateFeaturesRequest,
 ) -> UpdateFeaturesResponse {
@@ -43,15 +42,15 @@ pub(super) async fn handle<E: Env>(
 
 /// Stores a feature that a client is about to use, if the metadata only imply it. The release before, which cannot continue with the
 /// client's records, refuses to start from then on.
-pub(super) async fn store_if_implied<E: Env>(broker: &Broker<E>, name: &'static str) {
+pub(super) async fn store_if_implied(broker: &Broker, name: &'static str) {
     if broker.image().features.is_implied(name) {
         // If the metadata log is offline, the next start implies the feature again.
         broker.call_controller(StoreFeature { name }).await.ok();
     }
 }
 
-async fn update<E: Env>(
-    broker: &Broker<E>,
+async fn update(
+    broker: &Broker,
     context: &RequestContext,
     request: &UpdateFeaturesRequest,
 ) -> Result<(), ApiError> {
@@ -86,8 +85,8 @@ fn upgrade_type(context: &RequestContext, update: &UpdateFeaturesRequestFeatureU
 }
 
 /// Refuses a safe downgrade that would drop dead letters, which Kafka's controllers would accept.
-pub(super) fn check_before_forwarding<E: Env>(
-    broker: &Broker<E>,
+pub(super) fn check_before_forwarding(
+    broker: &Broker,
     context: &RequestContext,
     request: &UpdateFeaturesRequest,
 ) -> Result<(), ApiError> {

@@ -2,8 +2,8 @@
 //!
 //! Adds to the state of share partitions. The response is sent when the change is on the disks of all in-sync replicas.
 
-use millrace_engine::share::coordinator::{StateError, StateOperation};
-use millrace_engine::share::state::StateUpdate;
+use millrace_coordinators::share::coordinator::{StateError, StateOperation};
+use millrace_coordinators::share::state::StateUpdate;
 
 pub(super) use super::share::state_requests::handle;
 use super::share::state_requests::{StateRequest, from_wire};

@@ -7,10 +7,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use millrace_engine::coordinator::{Markers, NamedPartition, ProducerIdAndEpoch};
-use millrace_engine::io::Env;
-use millrace_engine::record::control::EndTransactionMarker;
-use millrace_engine::types::ProducerId;
+use millrace_coordinators::coordinator::{Markers, NamedPartition, ProducerIdAndEpoch};
+use millrace_formats::record::control::EndTransactionMarker;
+use millrace_formats::types::ProducerId;
 
 use super::authorization::{Operation, Resource};
 use super::transactions::marker_request::{TimedMarker, TimedMarkersRequest};
@@ -25,8 +24,8 @@ use crate::protocol::messages::write_txn_markers::{
 /// Results by topic and partition. Markers of the same producer share them, because the response has nothing else to tell them apart.
 type ProducerResults = BTreeMap<Arc<str>, BTreeMap<i32, ErrorCode>>;
 
-pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn handle(
+    broker: &Broker,
     context: &RequestContext,
     request: TimedMarkersRequest,
 ) -> WriteTxnMarkersResponse {

@@ -14,17 +14,18 @@ use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 use bytes::{Buf, Bytes, BytesMut};
-use millrace_engine::codec::{DecodeError, EncodeError, Message, Reader};
-use millrace_engine::io::Env;
-use millrace_engine::io::network::{SocketOptions, StreamSocket};
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::features::METADATA_VERSION;
-use millrace_engine::types::{NodeId, Offset};
+use millrace_config::cluster::{ClusterConfig, NodeSecurity};
+pub use millrace_config::listeners::Endpoint as HostPort;
+use millrace_formats::codec::{DecodeError, EncodeError, Message, Reader};
+use millrace_formats::types::{NodeId, Offset};
+use millrace_io::Env;
+use millrace_io::EnvStream;
+use millrace_io::event::{Event, Slot, race};
+use millrace_io::network::{SocketOptions, StreamSocket};
+use millrace_metadata::MetadataImage;
+use millrace_metadata::features::METADATA_VERSION;
 
 use super::login::NodeSession;
-use crate::config::cluster::{ClusterConfig, NodeSecurity};
-pub use crate::config::listeners::Endpoint as HostPort;
-use crate::event::{Event, Slot, race};
 use crate::limits::{NODE_RESPONSE_BYTES_MAX, NODE_RESPONSE_STEP_BYTES, RESOLVE_TIMEOUT_MS};
 use crate::protocol::frame::{SIZE_BYTES, frame_size, request_frame, split_frame};
 use crate::protocol::header::get_response_header;
@@ -247,10 +248,10 @@ fn missing_bytes(buffer: &[u8]) -> usize {
 
 /// A connection to another node. Several requests may be in flight. After an error that
 /// [can be retried](NodeErrorCause::is_retriable), the caller has to open a new connection.
-pub struct NodeConnection<E: Env> {
-    pub(super) env: E,
+pub struct NodeConnection {
+    pub(super) env: Env,
     pub(super) session: Option<NodeSession>,
-    shared: Rc<Shared<EitherStream<E, E::Stream>>>,
+    shared: Rc<Shared<EitherStream<EnvStream>>>,
     node: Arc<str>,
     client_id: String,
     next_correlation_id: Cell<i32>,
@@ -273,13 +274,13 @@ pub(super) fn api_versions_request() -> ApiVersionsRequest {
     }
 }
 
-impl<E: Env> NodeConnection<E> {
+impl NodeConnection {
     /// Like [`NodeConnection::connect_with`], for a `PLAINTEXT` listener.
     ///
     /// # Errors
     /// [`NodeError`] if that fails or takes longer than `timeout_ms`.
     pub async fn connect(
-        env: &E,
+        env: &Env,
         address: &HostPort,
         client_id: &str,
         timeout_ms: u64,
@@ -288,7 +289,7 @@ impl<E: Env> NodeConnection<E> {
     }
 
     pub(super) async fn connect_once(
-        env: &E,
+        env: &Env,
         address: &HostPort,
         client_id: &str,
         timeout_ms: u64,
@@ -500,13 +501,13 @@ impl<E: Env> NodeConnection<E> {
     }
 }
 
-impl<E: Env> Drop for NodeConnection<E> {
+impl Drop for NodeConnection {
     fn drop(&mut self) {
         self.shared.close(NodeErrorCause::Disconnected("it is not needed any more".to_owned()));
     }
 }
 
-impl<E: Env> std::fmt::Debug for NodeConnection<E> {
+impl std::fmt::Debug for NodeConnection {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("NodeConnection").field("node", &self.node).finish_non_exhaustive()
     }
@@ -527,12 +528,12 @@ pub(crate) fn broker_address(
 }
 
 /// Connects, with TLS if the protocol has it.
-async fn open_transport<E: Env>(
-    env: &E,
+async fn open_transport(
+    env: &Env,
     host: &str,
     candidates: Vec<SocketAddr>,
     security: &NodeSecurity,
-) -> Result<EitherStream<E, E::Stream>, NodeErrorCause> {
+) -> Result<EitherStream<EnvStream>, NodeErrorCause> {
     let stream = open(env, candidates).await?;
     if !security.protocol.has_tls() {
         return Ok(Either::Plain(stream));
@@ -551,7 +552,7 @@ async fn open_transport<E: Env>(
 }
 
 /// Tries the addresses of the host until one accepts the connection.
-async fn open<E: Env>(env: &E, candidates: Vec<SocketAddr>) -> Result<E::Stream, NodeErrorCause> {
+async fn open(env: &Env, candidates: Vec<SocketAddr>) -> Result<EnvStream, NodeErrorCause> {
     let mut failure = "the host has no address".to_owned();
     for candidate in candidates {
         match env.connect(candidate).await {
@@ -568,7 +569,7 @@ async fn open<E: Env>(env: &E, candidates: Vec<SocketAddr>) -> Result<E::Stream,
 
 /// The addresses of a host.
 pub(crate) async fn resolve(
-    env: &impl Env,
+    env: &Env,
     address: &HostPort,
 ) -> Result<Vec<SocketAddr>, NodeErrorCause> {
     if let Ok(ip) = address.host.parse::<IpAddr>() {

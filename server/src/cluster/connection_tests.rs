@@ -1,7 +1,7 @@
 //! Requests to a node that is sometimes faulty.
 
 use futures_lite::future::zip;
-use millrace_engine::codec::Frame;
+use millrace_formats::codec::Frame;
 
 use super::*;
 use crate::cluster::test_node::{on_shard, raw_frame, start_node};

@@ -4,13 +4,13 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use millrace_engine::codec::{Str, Wire};
-use millrace_engine::io::Env;
+use millrace_config::cluster::{ClusterConfig, ControllerTimeouts, NodeSecurity};
 use millrace_engine::rpc::ShardClient;
-use millrace_engine::types::{LeaderEpoch, Nanos, NodeId, Uuid};
+use millrace_formats::codec::{Str, Wire};
+use millrace_formats::types::{LeaderEpoch, Nanos, NodeId, Uuid};
+use millrace_io::Env;
 
 use super::connection::{HostPort, NodeConnection, NodeError, NodeErrorCause};
-use crate::config::cluster::{ClusterConfig, ControllerTimeouts, NodeSecurity};
 use crate::limits::{CONTROLLER_RETRY_MS, CONTROLLER_RETRY_MS_MIN};
 use crate::protocol::messages::fetch::{FetchRequestPartition, FetchRequestTopic};
 use crate::protocol::messages::{FetchRequest, Request};
@@ -20,8 +20,8 @@ use crate::protocol::{ApiKey, ErrorCode};
 pub(crate) type Versions = BTreeMap<ApiKey, (i16, i16)>;
 
 /// A connection to the active controller, which several tasks of a shard can use at the same time.
-pub struct ControllerChannel<E: Env> {
-    env: E,
+pub struct ControllerChannel {
+    env: Env,
     client_id: String,
     timeout_ms: u64,
     attempt: ControllerTimeouts,
@@ -31,11 +31,11 @@ pub struct ControllerChannel<E: Env> {
     controllers: Vec<HostPort>,
     /// Index of the next one to ask for the leader of the quorum.
     next: Cell<usize>,
-    connection: RefCell<Option<Rc<NodeConnection<E>>>>,
+    connection: RefCell<Option<Rc<NodeConnection>>>,
     /// The epoch in which that controller was found to lead.
     epoch: Cell<LeaderEpoch>,
     /// Has the metadata of the broker.
-    client: Option<ShardClient<E>>,
+    client: Option<ShardClient>,
     is_searching: Cell<bool>,
     /// The versions that the last active controller supports.
     pub(super) versions: RefCell<Versions>,
@@ -43,11 +43,11 @@ pub struct ControllerChannel<E: Env> {
     features: RefCell<BTreeMap<String, i16>>,
 }
 
-impl<E: Env> ControllerChannel<E> {
+impl ControllerChannel {
     /// Creates a channel that connects when it is first used. `controllers` are `controller.quorum.bootstrap.servers` or the addresses in
     /// `controller.quorum.voters`. `timeout_ms` limits the duration of a call, with all retries.
     #[must_use]
-    pub fn new(env: &E, controllers: Vec<HostPort>, client_id: String, timeout_ms: u64) -> Self {
+    pub fn new(env: &Env, controllers: Vec<HostPort>, client_id: String, timeout_ms: u64) -> Self {
         Self {
             env: env.clone(),
             client_id,
@@ -86,7 +86,7 @@ impl<E: Env> ControllerChannel<E> {
 
     /// Ignores leaders of an earlier epoch than that of this broker's metadata. Voters that a recovery has replaced can elect one.
     #[must_use]
-    pub(crate) fn with_metadata_of(self, client: &ShardClient<E>) -> Self {
+    pub(crate) fn with_metadata_of(self, client: &ShardClient) -> Self {
         Self { client: Some(client.clone()), ..self }
     }
 
@@ -128,7 +128,7 @@ impl<E: Env> ControllerChannel<E> {
 
     /// A channel with the settings of a broker.
     pub(crate) fn of_broker(
-        client: &ShardClient<E>,
+        client: &ShardClient,
         cluster: &ClusterConfig,
         node_id: NodeId,
     ) -> Self {
@@ -202,7 +202,7 @@ impl<E: Env> ControllerChannel<E> {
     }
 
     /// The connection to the active controller. Only one task at a time looks for it.
-    async fn connection(&self, deadline: Nanos) -> Result<Rc<NodeConnection<E>>, NodeError> {
+    async fn connection(&self, deadline: Nanos) -> Result<Rc<NodeConnection>, NodeError> {
         loop {
             let current = self.connection.borrow().as_ref().map(Rc::clone);
             let current = current.filter(|_| !self.is_superseded(self.epoch.get()));
@@ -229,7 +229,7 @@ impl<E: Env> ControllerChannel<E> {
     }
 
     /// Asks the next configured controller for the active one, and connects to that. Returns its epoch too.
-    async fn find(&self) -> Result<(NodeConnection<E>, LeaderEpoch), NodeError> {
+    async fn find(&self) -> Result<(NodeConnection, LeaderEpoch), NodeError> {
         let index = self.take_next();
         let address = self.controllers.get(index).expect("at least one controller is configured");
         let asked = self.connect(address).await?;
@@ -249,7 +249,7 @@ impl<E: Env> ControllerChannel<E> {
         }
     }
 
-    async fn connect(&self, address: &HostPort) -> Result<NodeConnection<E>, NodeError> {
+    async fn connect(&self, address: &HostPort) -> Result<NodeConnection, NodeError> {
         let timeout_ms = self.attempt.connect_ms;
         NodeConnection::connect_with(
             &self.env,
@@ -262,7 +262,7 @@ impl<E: Env> ControllerChannel<E> {
     }
 }
 
-impl<E: Env> std::fmt::Debug for ControllerChannel<E> {
+impl std::fmt::Debug for ControllerChannel {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("ControllerChannel")
             .field("controllers", &self.controllers)
@@ -300,7 +300,7 @@ fn is_not_controller(response: &impl Wire) -> bool {
 /// Followers of the metadata log find the leader in the same way: every response to a Fetch request names it. Other requests that do so need
 /// more permissions than those of a broker.
 async fn find_leader(
-    controller: &NodeConnection<impl Env>,
+    controller: &NodeConnection,
     cluster_id: Option<Str>,
     timeout_ms: u64,
 ) -> Result<(Option<HostPort>, LeaderEpoch), NodeError> {

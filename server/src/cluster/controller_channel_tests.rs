@@ -2,9 +2,9 @@
 
 use std::rc::Rc;
 
-use millrace_engine::codec::Message;
-use millrace_engine::io::sim::SimEnv;
-use millrace_engine::metadata::MetadataImage;
+use millrace_formats::codec::Message;
+use millrace_io::Env;
+use millrace_metadata::MetadataImage;
 
 use super::*;
 use crate::cluster::test_node::{client_of, leader_of, on_shard, start_node};
@@ -19,7 +19,7 @@ struct Quorum {
 }
 
 /// Starts a controller whose responses contain its index.
-async fn start_controller(env: &SimEnv, quorum: &Rc<Quorum>, index: usize) -> HostPort {
+async fn start_controller(env: &Env, quorum: &Rc<Quorum>, index: usize) -> HostPort {
     let state = Rc::clone(quorum);
     let address = start_node(env, move |header, _| {
         if header.api == ApiKey::Fetch {

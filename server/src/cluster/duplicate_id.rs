@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
+use millrace_config::BrokerConfig;
 use millrace_engine::boot::cluster::JoinCluster;
 use millrace_engine::boot::{METADATA_DIR, refused_node};
-use millrace_engine::io::Env;
-use millrace_engine::metadata::record::Endpoint;
+use millrace_io::Env;
+use millrace_metadata::record::Endpoint;
 
 use super::connection::{HostPort, resolve};
 use super::lifecycle::JoinError;
 use super::probe::{Probe, probe};
-use crate::config::BrokerConfig;
 
 /// How long to wait for a connection to the owner of the id. Milliseconds.
 const PROBE_TIMEOUT_MS: u64 = 3_000;
@@ -18,11 +18,11 @@ const PROBE_TIMEOUT_MS: u64 = 3_000;
 /// Records the refusal of `join` if the owner of the id listens at another address. The time that the broker has waited proves nothing,
 /// because the controllers decide how long the session of its last process lasts. A controller in the same process is refused earlier,
 /// and records that itself.
-pub(crate) fn remember_refusal<E: Env>(
-    join: JoinCluster<E>,
+pub(crate) fn remember_refusal(
+    join: JoinCluster,
     config: Arc<BrokerConfig>,
     endpoints: Vec<Endpoint>,
-) -> JoinCluster<E> {
+) -> JoinCluster {
     Box::new(move |client, context| {
         Box::pin(async move {
             let Err(error) = join(client.clone(), context).await else { return Ok(()) };
@@ -48,7 +48,7 @@ pub(crate) fn remember_refusal<E: Env>(
     })
 }
 
-async fn is_listening<E: Env>(env: &E, endpoints: &[Endpoint]) -> bool {
+async fn is_listening(env: &Env, endpoints: &[Endpoint]) -> bool {
     for endpoint in endpoints {
         let address = HostPort { host: endpoint.host.to_string(), port: endpoint.port };
         for address in resolve(env, &address).await.unwrap_or_default() {
@@ -62,15 +62,15 @@ async fn is_listening<E: Env>(env: &E, endpoints: &[Endpoint]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use millrace_config::{HostEnvironment, load};
     use millrace_engine::boot::cluster::JoinContext;
-    use millrace_engine::metadata::MetadataImage;
-    use millrace_engine::metadata::image_builder::ImageBuilder;
-    use millrace_engine::metadata::record::RegisterBroker;
     use millrace_engine::rpc::BrokerIdentity;
+    use millrace_metadata::MetadataImage;
+    use millrace_metadata::image_builder::ImageBuilder;
+    use millrace_metadata::record::RegisterBroker;
 
     use super::*;
     use crate::cluster::test_node::{client_of, on_shard, start_node};
-    use crate::config::{HostEnvironment, load};
 
     const PROPERTIES: &str = "process.roles=broker\nnode.id=4\ncontroller.listener.names=CONTROLLER\nlog.dirs=/data\n\
                               listeners=PLAINTEXT://127.0.0.1:9092\ncontroller.quorum.bootstrap.servers=127.0.0.1:1\n";
@@ -101,7 +101,7 @@ mod tests {
                 flushed_broker_epoch: -1,
                 disk_epoch: -1,
             };
-            let join: JoinCluster<_> = Box::new(|_, _| Box::pin(async { Err(error.into()) }));
+            let join: JoinCluster = Box::new(|_, _| Box::pin(async { Err(error.into()) }));
             remember_refusal(join, config, own)(client, context).await.unwrap_err();
             refused_node::find(&env, &dir, 4).await.unwrap().is_some()
         })

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use millrace_engine::metadata::bootstrap::feature_ranges;
-use millrace_engine::metadata::features::KRAFT_VERSION;
-use millrace_engine::metadata::record::FeatureRange;
+use millrace_metadata::bootstrap::feature_ranges;
+use millrace_metadata::features::KRAFT_VERSION;
+use millrace_metadata::record::FeatureRange;
 
 /// The features that the controllers require of a broker. `kraft.version` only tells how the controllers find each other, and the broker
 /// understands both levels.

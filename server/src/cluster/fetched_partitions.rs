@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_engine::shard::call::ReplicaPosition;
-use millrace_engine::types::{LeaderEpoch, Nanos, TopicPartition};
+use millrace_formats::types::{LeaderEpoch, Nanos, TopicPartition};
 
 /// What a fetcher knows of one partition.
 #[derive(Debug, Clone, Copy)]
@@ -128,7 +128,7 @@ impl FetchedPartitions {
 
 #[cfg(test)]
 mod tests {
-    use millrace_engine::types::{Offset, Uuid};
+    use millrace_formats::types::{Offset, Uuid};
 
     use super::*;
 

@@ -3,10 +3,9 @@
 use std::net::IpAddr;
 
 use bytes::Bytes;
-use millrace_engine::codec::{Message, Reader, Str};
-use millrace_engine::io::Env;
-use millrace_engine::message;
-use millrace_engine::types::{NodeId, ProducerId};
+use millrace_formats::codec::{Message, Reader, Str};
+use millrace_formats::message;
+use millrace_formats::types::{NodeId, ProducerId};
 
 use super::connection::{NodeError, NodeErrorCause};
 use super::controller_channel::{ControllerChannel, Versions};
@@ -95,15 +94,15 @@ impl ForwardError {
 
 /// The controllers of the cluster, as seen by the request handlers of one shard.
 #[derive(Debug)]
-pub struct Controllers<E: Env> {
-    channel: ControllerChannel<E>,
+pub struct Controllers {
+    channel: ControllerChannel,
     node_id: NodeId,
 }
 
-impl<E: Env> Controllers<E> {
+impl Controllers {
     /// Sends the requests of this broker over `channel`.
     #[must_use]
-    pub const fn new(channel: ControllerChannel<E>, node_id: NodeId) -> Self {
+    pub const fn new(channel: ControllerChannel, node_id: NodeId) -> Self {
         Self { channel, node_id }
     }
 

@@ -3,11 +3,11 @@
 //! Such a broker still serves reads, but rejects appends. While others can take over, it asks the controllers to fence it. It does not if a
 //! partition would lose its last in-sync replica: when all disks are full, clients can still read and delete records.
 
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::controller::topic_name::REMOTE_LOG_METADATA;
-use millrace_engine::metadata::support::is_tiered;
-use millrace_engine::metadata::topics::PartitionImage;
-use millrace_engine::types::{Nanos, NodeId};
+use millrace_formats::types::{Nanos, NodeId};
+use millrace_metadata::MetadataImage;
+use millrace_metadata::controller::topic_name::REMOTE_LOG_METADATA;
+use millrace_metadata::support::is_tiered;
+use millrace_metadata::topics::PartitionImage;
 
 use crate::limits::{FULL_DISK_MS_MAX, FULL_DISK_RECOVERY_MS};
 
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     fn partition(leader: NodeId, in_sync: &[NodeId]) -> PartitionImage {
-        let partition = millrace_engine::metadata::record::Partition {
+        let partition = millrace_metadata::record::Partition {
             replicas: vec![1, 2, 3],
             isr: in_sync.to_vec(),
             leader,

@@ -3,8 +3,8 @@
 //! A disk stalls while writes wait for it and none of them progresses. Moving partitions helps only if the disks of other brokers do better,
 //! so brokers compare their stalls through their heartbeats. Time counts only while this thread runs: a paused process blames no disk.
 
-use millrace_engine::io::write_progress::{WriteKind, WriteProgress};
-use millrace_engine::types::Nanos;
+use millrace_formats::types::Nanos;
+use millrace_io::write_progress::{WriteKind, WriteProgress};
 
 /// A disk that stalls for this long is slow. All times are in milliseconds.
 const SLOW_MS: u64 = 1_000;

@@ -7,16 +7,15 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use millrace_engine::io::Env;
 use millrace_engine::rpc::ShardClient;
 use millrace_engine::shard::in_sync::{
     AwaitInSyncChanges, FinishInSyncChanges, InSyncChange, InSyncDecision, InSyncOutcome,
 };
-use millrace_engine::types::{NodeId, ShardId, TopicPartition, Uuid};
+use millrace_formats::types::{NodeId, ShardId, TopicPartition, Uuid};
+use millrace_io::event::Event;
 
 use super::connection::api_versions_request;
 use super::controller_channel::ControllerChannel;
-use crate::event::Event;
 use crate::limits::CONTROLLER_RETRY_MS;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::alter_partition::{
@@ -37,7 +36,7 @@ struct Proposals {
 
 impl Proposals {
     /// Adds the next proposals of a shard when it has some.
-    fn watch<E: Env>(self: &Rc<Self>, client: &ShardClient<E>, shard: ShardId) {
+    fn watch(self: &Rc<Self>, client: &ShardClient, shard: ShardId) {
         let (own, reply) = (Rc::clone(self), client.call(shard, AwaitInSyncChanges));
         client.env().spawn(async move {
             let changes = reply.await;
@@ -57,11 +56,7 @@ impl Proposals {
 }
 
 /// Sends the proposals of all shards, until the broker stops.
-pub async fn run<E: Env>(
-    client: ShardClient<E>,
-    controller: ControllerChannel<E>,
-    node_id: NodeId,
-) {
+pub async fn run(client: ShardClient, controller: ControllerChannel, node_id: NodeId) {
     let env = client.env();
     let proposals = Rc::new(Proposals::default());
     (0..client.shards()).for_each(|shard| proposals.watch(&client, shard));

@@ -11,12 +11,14 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use millrace_config::BrokerConfig;
+use millrace_config::cluster::ClusterConfig;
 use millrace_engine::boot::cluster::{JoinCluster, JoinContext};
-use millrace_engine::io::Env;
-use millrace_engine::metadata::record::Endpoint;
 use millrace_engine::rpc::ShardClient;
 use millrace_engine::shard::call::AwaitRecovery;
-use millrace_engine::types::{NodeId, Uuid};
+use millrace_formats::types::{NodeId, Uuid};
+use millrace_io::event::Event;
+use millrace_metadata::record::Endpoint;
 
 use super::connection::NodeErrorCause;
 use super::controlled_shutdown::ShutdownRequest;
@@ -25,9 +27,6 @@ use super::features::{supported_features, unsupported_features};
 use super::full_disk::FullDisk;
 use super::hanging_disk::HangingDisks;
 use super::log_reports::LogReports;
-use crate::config::BrokerConfig;
-use crate::config::cluster::ClusterConfig;
-use crate::event::Event;
 use crate::limits::{REGISTRATION_RETRY_MS, STARTING_HEARTBEAT_INTERVAL_MS};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::BrokerRegistrationRequest;
@@ -114,11 +113,11 @@ pub struct MemberSettings {
 
 /// Lets the broker join its cluster when the engine has started it. `endpoints` are the advertised listeners.
 #[must_use]
-pub fn join_hook<E: Env>(
+pub fn join_hook(
     config: Arc<BrokerConfig>,
     endpoints: Vec<Endpoint>,
     shutdown: ShutdownRequest,
-) -> JoinCluster<E> {
+) -> JoinCluster {
     Box::new(move |client, context: JoinContext| {
         let settings = MemberSettings {
             node_id: config.node_id,
@@ -137,11 +136,11 @@ pub fn join_hook<E: Env>(
 }
 
 /// This broker as a member of its cluster. It lives on shard 0.
-pub struct Member<E: Env> {
-    client: ShardClient<E>,
+pub struct Member {
+    client: ShardClient,
     settings: MemberSettings,
     incarnation_id: Uuid,
-    controllers: ControllerChannel<E>,
+    controllers: ControllerChannel,
     shutdown: ShutdownRequest,
     /// Whether all partitions are open.
     is_recovered: Cell<bool>,
@@ -155,14 +154,10 @@ pub struct Member<E: Env> {
     short_session_ms: Cell<Option<u64>>,
 }
 
-impl<E: Env> Member<E> {
+impl Member {
     /// Creates a member that is not registered yet.
     #[must_use]
-    pub fn new(
-        client: ShardClient<E>,
-        settings: MemberSettings,
-        shutdown: ShutdownRequest,
-    ) -> Self {
+    pub fn new(client: ShardClient, settings: MemberSettings, shutdown: ShutdownRequest) -> Self {
         let env = client.env();
         let random = || u128::from(env.random()) << 64 | u128::from(env.random());
         let incarnation_id = std::iter::repeat_with(random).find_map(Uuid::from_random);

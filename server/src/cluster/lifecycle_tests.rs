@@ -4,19 +4,19 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use millrace_engine::codec::Message;
-use millrace_engine::io::sim::SimEnv;
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::cluster::BrokerImage;
-use millrace_engine::metadata::image_builder::ImageBuilder;
-use millrace_engine::metadata::record::{self, RegisterBroker};
+use millrace_config::{HostEnvironment, load};
+use millrace_formats::codec::Message;
+use millrace_io::Env;
+use millrace_io::event::race;
+use millrace_metadata::MetadataImage;
+use millrace_metadata::cluster::BrokerImage;
+use millrace_metadata::image_builder::ImageBuilder;
+use millrace_metadata::record::{self, RegisterBroker};
 
 use super::*;
 use crate::cluster::connection::HostPort;
 use crate::cluster::controlled_shutdown::ControlledShutdown;
 use crate::cluster::test_node::{client_of, leader_of, on_shard, start_node};
-use crate::config::{HostEnvironment, load};
-use crate::event::race;
 use crate::protocol::ApiKey;
 use crate::protocol::frame::response_frame;
 use crate::protocol::messages::{
@@ -27,7 +27,7 @@ use crate::protocol::messages::{
 type Answers = Rc<RefCell<VecDeque<ErrorCode>>>;
 
 /// Starts a controller. It lets brokers shut down with their third heartbeat.
-async fn start_controller(env: &SimEnv, answers: &[ErrorCode]) -> HostPort {
+async fn start_controller(env: &Env, answers: &[ErrorCode]) -> HostPort {
     let answers = Answers::new(RefCell::new(answers.iter().copied().collect()));
     let heartbeats = Cell::new(0);
     start_node(env, move |header, mut reader| match header.api {
@@ -56,11 +56,7 @@ async fn start_controller(env: &SimEnv, answers: &[ErrorCode]) -> HostPort {
     .await
 }
 
-fn member(
-    env: &SimEnv,
-    controller: HostPort,
-    timeout_ms: u64,
-) -> (Member<SimEnv>, ControlledShutdown) {
+fn member(env: &Env, controller: HostPort, timeout_ms: u64) -> (Member, ControlledShutdown) {
     let properties = "process.roles=broker\nnode.id=4\ncontroller.listener.names=CONTROLLER\n\
                       listeners=PLAINTEXT://127.0.0.1:9092\n\
                       controller.quorum.bootstrap.servers=127.0.0.1:1\n";

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use millrace_engine::metadata::controller::call::AssignLogDir;
-use millrace_engine::types::{NodeId, Uuid};
+use millrace_formats::types::{NodeId, Uuid};
+use millrace_metadata::controller::call::AssignLogDir;
 
 use crate::limits::ASSIGNED_REPLICAS_MAX;
 use crate::protocol::messages::AssignReplicasToDirsRequest;
@@ -43,7 +43,7 @@ pub fn requests(
 
 #[cfg(test)]
 mod tests {
-    use millrace_engine::types::TopicPartition;
+    use millrace_formats::types::TopicPartition;
 
     use super::*;
 

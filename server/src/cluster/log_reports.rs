@@ -4,13 +4,12 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use millrace_engine::io::Env;
-use millrace_engine::metadata::delta::PartitionOfTopic;
-use millrace_engine::metadata::log_summary::{LogReport, LogSummary};
-use millrace_engine::metadata::topics::{NO_LEADER, PartitionImage, Topics};
 use millrace_engine::rpc::ShardClient;
 use millrace_engine::shard::call::SummarizeLogs;
-use millrace_engine::types::{LeaderEpoch, NodeId, TopicPartition};
+use millrace_formats::types::{LeaderEpoch, NodeId, TopicPartition};
+use millrace_metadata::delta::PartitionOfTopic;
+use millrace_metadata::log_summary::{LogReport, LogSummary};
+use millrace_metadata::topics::{NO_LEADER, PartitionImage, Topics};
 
 use super::polling::next_poll;
 use crate::fanout::Scatter;
@@ -76,7 +75,7 @@ impl LogReports {
     }
 
     /// Keeps the reports current until the broker stops.
-    pub(super) async fn collect<E: Env>(&self, client: &ShardClient<E>, node_id: NodeId) {
+    pub(super) async fn collect(&self, client: &ShardClient, node_id: NodeId) {
         let env = client.env();
         let (mut topics, mut leaderless) = (Arc::<Topics>::default(), BTreeMap::new());
         while !client.is_stopping() {
@@ -164,10 +163,10 @@ pub(crate) fn from_wire(log: BrokerHeartbeatRequestLog) -> LogReport {
 
 #[cfg(test)]
 mod tests {
-    use millrace_engine::metadata::MetadataImage;
-    use millrace_engine::metadata::image_builder::ImageBuilder;
-    use millrace_engine::metadata::record::{self, MetadataRecord};
-    use millrace_engine::types::Uuid;
+    use millrace_formats::types::Uuid;
+    use millrace_metadata::MetadataImage;
+    use millrace_metadata::image_builder::ImageBuilder;
+    use millrace_metadata::record::{self, MetadataRecord};
 
     use super::*;
 

@@ -2,19 +2,19 @@
 
 use std::cell::Cell;
 
-use millrace_engine::io::Env;
-use millrace_engine::types::Nanos;
+use millrace_config::cluster::NodeSecurity;
+use millrace_formats::types::Nanos;
+use millrace_io::Env;
+use millrace_io::event::race;
 
 use super::connection::{HostPort, NodeConnection, NodeError, NodeErrorCause};
-use crate::config::cluster::NodeSecurity;
-use crate::event::race;
 use crate::sasl::client::{Authentication, Login, LoginError, Next};
 
 /// How often a request checks whether another one has renewed the session. Milliseconds.
 const RENEWAL_POLL_MS: u64 = 1;
 
 /// The login that the files of this node have now.
-pub(super) async fn configured_login(env: &impl Env, security: &NodeSecurity) -> Option<Login> {
+pub(super) async fn configured_login(env: &Env, security: &NodeSecurity) -> Option<Login> {
     let source = security.login_source.clone()?;
     env.run_blocking(move || source.read()).await.ok()?
 }
@@ -35,13 +35,13 @@ impl NodeSession {
 }
 
 /// An exchange in progress. The node accepts no other request until it is complete, so dropping it early closes the connection.
-struct Attempt<'a, E: Env> {
-    connection: &'a NodeConnection<E>,
+struct Attempt<'a> {
+    connection: &'a NodeConnection,
     session: &'a NodeSession,
     failure: Option<NodeErrorCause>,
 }
 
-impl<E: Env> Drop for Attempt<'_, E> {
+impl Drop for Attempt<'_> {
     fn drop(&mut self) {
         self.session.is_authenticating.set(false);
         if let Some(cause) = self.failure.take() {
@@ -50,13 +50,13 @@ impl<E: Env> Drop for Attempt<'_, E> {
     }
 }
 
-impl<E: Env> NodeConnection<E> {
+impl NodeConnection {
     /// Connects to a node, negotiates versions and authenticates. Host names are resolved on another thread.
     ///
     /// # Errors
     /// [`NodeError`] if that fails or takes longer than `timeout_ms`.
     pub async fn connect_with(
-        env: &E,
+        env: &Env,
         address: &HostPort,
         client_id: &str,
         timeout_ms: u64,

@@ -2,14 +2,14 @@
 //!
 //! Open connections outlive passwords and certificates, so a cluster that works may still not survive a restart.
 
-use millrace_engine::io::Env;
-use millrace_engine::io::join_all::join_all;
-use millrace_engine::types::Offset;
+use millrace_config::cluster::NodeSecurity;
+use millrace_formats::types::Offset;
+use millrace_io::Env;
+use millrace_io::event::race;
+use millrace_io::join_all::join_all;
 
 use super::connection::{HostPort, NodeConnection, NodeErrorCause};
 use super::login::configured_login;
-use crate::config::cluster::NodeSecurity;
-use crate::event::race;
 
 /// Less than the time that `health` waits for a response. Milliseconds.
 const TIMEOUT_MS: u64 = 3_000;
@@ -28,14 +28,14 @@ pub(crate) enum Answer {
 }
 
 /// The security that this node would have after a restart.
-pub(crate) async fn after_restart(env: &impl Env, security: &NodeSecurity) -> NodeSecurity {
+pub(crate) async fn after_restart(env: &Env, security: &NodeSecurity) -> NodeSecurity {
     let login = configured_login(env, security).await.or_else(|| security.current_login());
     NodeSecurity { login, login_source: None, ..security.clone() }
 }
 
 /// Logs in at all addresses at once.
-pub(crate) async fn try_logins<E: Env>(
-    env: &E,
+pub(crate) async fn try_logins(
+    env: &Env,
     security: &NodeSecurity,
     addresses: &[HostPort],
 ) -> Vec<Answer> {

@@ -1,6 +1,6 @@
 //! Fetches the metadata log from the quorum of the controllers.
 //!
-//! The engine's [observer](millrace_engine::metadata::observer) decides what to fetch. This module finds the leader of the quorum, speaks the
+//! The engine's [observer](millrace_metadata::observer) decides what to fetch. This module finds the leader of the quorum, speaks the
 //! protocol, and waits between attempts.
 
 use std::cell::{Cell, RefCell};
@@ -9,29 +9,27 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use bytes::{Bytes, BytesMut};
 use futures_lite::future::BoxedLocal;
+use millrace_config::BrokerConfig;
+use millrace_config::cluster::{ClusterConfig, NodeSecurity, QuorumConfig};
+use millrace_controller::{fetched_records, snapshot_part};
 use millrace_engine::boot::cluster::{ObserverIdentity, Quorum, QuorumError};
-use millrace_engine::codec::Records;
-use millrace_engine::io::Env;
-use millrace_engine::metadata::observer::{
+use millrace_formats::types::{NodeId, Uuid};
+use millrace_io::Env;
+use millrace_metadata::observer::{
     FetchTarget, FetchedMetadata, ObserverFetch, ObserverReply, QuorumLeader,
 };
-use millrace_engine::metadata::snapshot::SnapshotId;
-use millrace_engine::types::{NodeId, Uuid};
+use millrace_metadata::snapshot::SnapshotId;
 
 use super::connection::{HostPort, NodeConnection, NodeError, NodeErrorCause};
 use super::lifecycle::JoinError;
-use crate::config::BrokerConfig;
-use crate::config::cluster::{ClusterConfig, NodeSecurity, QuorumConfig};
 use crate::limits::METADATA_FETCH_WAIT_MS;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::fetch::{
-    FetchRequestPartition, FetchRequestReplicaState, FetchRequestTopic, FetchResponsePartition,
+    FetchRequestPartition, FetchRequestReplicaState, FetchRequestTopic,
 };
 use crate::protocol::messages::fetch_snapshot::{
     FetchSnapshotRequestPartition, FetchSnapshotRequestSnapshotId, FetchSnapshotRequestTopic,
-    FetchSnapshotResponsePartition,
 };
 use crate::protocol::messages::{DescribeClusterRequest, FetchRequest, FetchSnapshotRequest};
 
@@ -45,13 +43,13 @@ const BACKOFF_DOUBLINGS_MAX: u32 = 3;
 
 /// Speaks to the quorum. Clones share the connection.
 #[derive(Clone)]
-pub struct MetadataFetcher<E: Env>(Rc<State<E>>);
+pub struct MetadataFetcher(Rc<State>);
 
 /// A connection with the address that it goes to.
-type OpenConnection<E> = (HostPort, Rc<NodeConnection<E>>);
+type OpenConnection = (HostPort, Rc<NodeConnection>);
 
-struct State<E: Env> {
-    env: E,
+struct State {
+    env: Env,
     node_id: NodeId,
     /// The node id, or -1 beside a controller: the leader would take the fetches of this broker for the progress of that voter.
     replica_id: NodeId,
@@ -65,7 +63,7 @@ struct State<E: Env> {
     asked: RefCell<Option<HostPort>>,
     /// The addresses of leaders, as controllers have reported them.
     endpoints: RefCell<BTreeMap<NodeId, HostPort>>,
-    connection: RefCell<Option<OpenConnection<E>>>,
+    connection: RefCell<Option<OpenConnection>>,
     /// Failures since the last successful request.
     failures: Cell<u32>,
     /// Whether the controllers were found to be recent enough.
@@ -75,16 +73,16 @@ struct State<E: Env> {
     lacks_leader: Arc<AtomicBool>,
 }
 
-impl<E: Env> MetadataFetcher<E> {
+impl MetadataFetcher {
     /// Creates a fetcher, which connects when it is first used.
     #[must_use]
-    pub fn new(env: E, config: &BrokerConfig, cluster: &ClusterConfig) -> Self {
+    pub fn new(env: Env, config: &BrokerConfig, cluster: &ClusterConfig) -> Self {
         Self::reporting(env, config, cluster, Arc::default())
     }
 
     /// The same. `lacks_leader` tells other threads whether the last request has failed to reach the active controller.
     pub(crate) fn reporting(
-        env: E,
+        env: Env,
         config: &BrokerConfig,
         cluster: &ClusterConfig,
         lacks_leader: Arc<AtomicBool>,
@@ -108,7 +106,7 @@ impl<E: Env> MetadataFetcher<E> {
     }
 }
 
-impl<E: Env> Quorum for MetadataFetcher<E> {
+impl Quorum for MetadataFetcher {
     fn cluster_id(&self) -> BoxedLocal<Result<String, QuorumError>> {
         let state = Rc::clone(&self.0);
         Box::pin(async move {
@@ -147,7 +145,7 @@ impl<E: Env> Quorum for MetadataFetcher<E> {
     }
 }
 
-impl<E: Env> State<E> {
+impl State {
     async fn sleep(&self, ms: u64) {
         self.env.sleep_until(self.env.now().plus_ms(ms)).await;
     }
@@ -184,10 +182,7 @@ impl<E: Env> State<E> {
     }
 
     /// The connection to a controller: to the leader if its address is known, otherwise to the next configured one.
-    async fn connection(
-        &self,
-        leader: Option<NodeId>,
-    ) -> Result<Rc<NodeConnection<E>>, QuorumError> {
+    async fn connection(&self, leader: Option<NodeId>) -> Result<Rc<NodeConnection>, QuorumError> {
         let known = leader.and_then(|id| self.endpoints.borrow().get(&id).cloned());
         let current = self.connection.borrow().clone();
         let is_usable = |address: &HostPort| known.as_ref().is_none_or(|known| known == address);
@@ -356,46 +351,9 @@ fn to_leader(id: NodeId, epoch: i32, asked: QuorumLeader) -> QuorumLeader {
     QuorumLeader { id: (id >= 0).then_some(id), epoch }
 }
 
-/// Converts a response without an error.
-#[must_use]
-pub fn fetched_records(partition: FetchResponsePartition) -> FetchedMetadata {
-    let (diverging, snapshot) = (partition.diverging_epoch, partition.snapshot_id);
-    if diverging.epoch >= 0 {
-        let (epoch, end_offset) = (diverging.epoch, diverging.end_offset);
-        return FetchedMetadata::Diverging { epoch, end_offset };
-    }
-    if snapshot.epoch >= 0 && snapshot.end_offset >= 0 {
-        let (end_offset, epoch) = (snapshot.end_offset, snapshot.epoch);
-        return FetchedMetadata::SnapshotNeeded(SnapshotId { end_offset, epoch });
-    }
-    let records = partition.records.as_ref().map(join).unwrap_or_default();
-    FetchedMetadata::Records { records, high_watermark: partition.high_watermark }
-}
-
-/// Converts a response without an error.
-#[must_use]
-pub fn snapshot_part(partition: &FetchSnapshotResponsePartition) -> FetchedMetadata {
-    FetchedMetadata::SnapshotPart {
-        size: u64::try_from(partition.size).unwrap_or_default(),
-        position: u64::try_from(partition.position).unwrap_or_default(),
-        bytes: join(&partition.unaligned_records),
-    }
-}
-
-fn join(records: &Records) -> Bytes {
-    match records.slices() {
-        [only] => only.clone(),
-        several => {
-            let mut joined = BytesMut::with_capacity(records.len());
-            several.iter().for_each(|slice| joined.extend_from_slice(slice));
-            joined.freeze()
-        }
-    }
-}
-
 /// The reply for an error of the partition that another controller may not have.
 fn not_leader(
-    connection: &NodeConnection<impl Env>,
+    connection: &NodeConnection,
     code: Option<ErrorCode>,
 ) -> Result<FetchedMetadata, QuorumError> {
     match code {
@@ -422,14 +380,14 @@ fn quorum_error(error: &NodeError) -> QuorumError {
     }
 }
 
-fn incomplete(connection: &NodeConnection<impl Env>) -> QuorumError {
+fn incomplete(connection: &NodeConnection) -> QuorumError {
     QuorumError::Unavailable(format!(
         "controller {} has sent an incomplete response",
         connection.node()
     ))
 }
 
-fn unavailable(connection: &NodeConnection<impl Env>, code: Option<ErrorCode>) -> QuorumError {
+fn unavailable(connection: &NodeConnection, code: Option<ErrorCode>) -> QuorumError {
     if code == Some(ErrorCode::MismatchedEndpointType) {
         return QuorumError::Unavailable(format!(
             "{} is a broker, not a controller: correct controller.quorum.bootstrap.servers",
@@ -442,7 +400,7 @@ fn unavailable(connection: &NodeConnection<impl Env>, code: Option<ErrorCode>) -
 
 /// Interprets the error code of a whole response.
 fn check_error(
-    connection: &NodeConnection<impl Env>,
+    connection: &NodeConnection,
     code: i16,
     cluster_id: &str,
 ) -> Result<(), QuorumError> {

@@ -1,16 +1,18 @@
 //! Finding the leader of the quorum, and what the controllers refuse.
 
-use millrace_engine::codec::Message;
-use millrace_engine::io::sim::SimEnv;
+use bytes::Bytes;
+use millrace_config::{HostEnvironment, load};
+use millrace_formats::codec::Message;
+use millrace_io::Env;
 
 use super::*;
 use crate::cluster::test_node::{leader_of, on_shard, start_node, start_node_with, versions_of};
-use crate::config::{HostEnvironment, load};
 use crate::protocol::frame::response_frame;
 use crate::protocol::messages::FetchResponse;
+use crate::protocol::messages::fetch::FetchResponsePartition;
 use crate::protocol::messages::fetch::{FetchResponseCurrentLeader, FetchResponseTopic};
 
-fn fetcher(env: &SimEnv, controller: &impl std::fmt::Display) -> MetadataFetcher<SimEnv> {
+fn fetcher(env: &Env, controller: &impl std::fmt::Display) -> MetadataFetcher {
     let properties = format!(
         "process.roles=broker\nnode.id=4\ncontroller.quorum.bootstrap.servers={controller}\n\
          controller.quorum.request.timeout.ms=60000\ncontroller.quorum.fetch.timeout.ms=60000\n"
@@ -30,7 +32,7 @@ fn request(leader: QuorumLeader) -> ObserverFetch {
 }
 
 /// Starts the leader of epoch 5, which returns a few bytes as records if the request is as expected.
-async fn start_leader(env: &SimEnv) -> HostPort {
+async fn start_leader(env: &Env) -> HostPort {
     start_node(env, |header, mut reader| {
         let request = FetchRequest::decode(header.version, &mut reader).unwrap();
         let wanted = &request.topics[0].partitions[0];

@@ -4,10 +4,10 @@
 
 use std::sync::Arc;
 
-use millrace_engine::io::Env;
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::configs::ResourceKind;
-use millrace_engine::metadata::controller::offsets_topic::OffsetsTopic;
+use millrace_io::Env;
+use millrace_metadata::MetadataImage;
+use millrace_metadata::configs::ResourceKind;
+use millrace_metadata::controller::offsets_topic::OffsetsTopic;
 
 use super::controller_channel::ControllerChannel;
 use super::polling::next_poll;
@@ -19,10 +19,10 @@ use crate::protocol::messages::incremental_alter_configs::{
 };
 
 /// Writes the record whenever the metadata lack it. `image` returns the current ones. Does not return.
-pub async fn keep_recorded<E: Env>(
-    env: E,
+pub async fn keep_recorded(
+    env: Env,
     image: impl Fn() -> Arc<MetadataImage>,
-    controllers: ControllerChannel<E>,
+    controllers: ControllerChannel,
 ) {
     let mut known: Option<OffsetsTopic> = None;
     let mut has_failed = false;
@@ -55,10 +55,7 @@ pub async fn keep_recorded<E: Env>(
     }
 }
 
-async fn record<E: Env>(
-    controllers: &ControllerChannel<E>,
-    topic: &OffsetsTopic,
-) -> Result<(), String> {
+async fn record(controllers: &ControllerChannel, topic: &OffsetsTopic) -> Result<(), String> {
     let config = IncrementalAlterConfigsRequestConfig {
         name: topic.setting().into(),
         value: Some(topic.partitions_in_use().to_string().into()),
@@ -83,10 +80,10 @@ mod tests {
     use std::cell::RefCell;
     use std::rc::Rc;
 
-    use millrace_engine::codec::Message;
-    use millrace_engine::metadata::image_builder::ImageBuilder;
-    use millrace_engine::metadata::record;
-    use millrace_engine::types::Uuid;
+    use millrace_formats::codec::Message;
+    use millrace_formats::types::Uuid;
+    use millrace_metadata::image_builder::ImageBuilder;
+    use millrace_metadata::record;
 
     use super::*;
     use crate::cluster::test_node::{leader_of, on_shard, start_node};

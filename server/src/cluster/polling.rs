@@ -1,6 +1,6 @@
 //! The times at which the tasks of shard 0 look for changes.
 
-use millrace_engine::types::Nanos;
+use millrace_formats::types::Nanos;
 
 /// The next multiple of the interval. Tasks with the same interval thus share one wake-up of the shard.
 pub(super) fn next_poll(now: Nanos, interval_ms: u64) -> Nanos {

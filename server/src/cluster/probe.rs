@@ -3,9 +3,8 @@
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 
-use millrace_engine::io::Env;
-
-use crate::event::race;
+use millrace_io::Env;
+use millrace_io::event::race;
 
 /// The result of a probe, in the order of how strongly it indicates that the process has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,7 +18,7 @@ pub(crate) enum Probe {
 }
 
 /// Connects and disconnects, like the health check of a load balancer.
-pub(crate) async fn probe(env: &impl Env, address: SocketAddr, timeout_ms: u64) -> Probe {
+pub(crate) async fn probe(env: &Env, address: SocketAddr, timeout_ms: u64) -> Probe {
     let connect = async {
         match env.connect(address).await.map_err(|error| error.kind()) {
             Err(ErrorKind::ConnectionRefused) => Probe::Refused,

@@ -11,19 +11,18 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use millrace_engine::io::Env;
+use millrace_config::cluster::ClusterConfig;
 use millrace_engine::rpc::ShardClient;
 use millrace_engine::shard::call::{
     AwaitFollowed, EpochEnd, Fetched, FollowedPartition, GetReplicaPositions, ReplicaPosition,
     Replicate, ReplicateItem, ReplicationError,
 };
-use millrace_engine::types::{LeaderEpoch, Nanos, NodeId, TopicPartition};
+use millrace_formats::types::{LeaderEpoch, Nanos, NodeId, TopicPartition};
+use millrace_io::event::{Event, race};
 
 use super::connection::{NodeConnection, broker_address};
 use super::fetched_partitions::{FetchedPartitions, PartitionFetch};
 use super::throttle::ReplicationThrottle;
-use crate::config::cluster::ClusterConfig;
-use crate::event::{Event, race};
 use crate::limits::{
     REPLICA_IDLE_WAIT_DIVISOR, REPLICA_INTERRUPT_INTERVAL_MS, REPLICA_RESPONSE_BYTES_MIN,
     REPLICA_RESPONSES_MEMORY_DIVISOR, REPLICA_RETRY_MS_MIN,
@@ -42,15 +41,15 @@ use crate::remote_reads::is_tiered;
 const TIERED_LOOKUPS_MAX: usize = 8;
 
 /// Replicates all partitions of this shard whose leaders are other brokers. Does not return.
-pub async fn replicate<E: Env>(
-    client: ShardClient<E>,
+pub async fn replicate(
+    client: ShardClient,
     config: Arc<ClusterConfig>,
     node_id: NodeId,
     memory_bytes: u64,
 ) {
     let received = client.signals().throttled.from_leaders.clone();
     let throttle = Rc::new(ReplicationThrottle::of_follower(node_id, received));
-    let mut fetchers: BTreeMap<NodeId, Rc<Fetcher<E>>> = BTreeMap::new();
+    let mut fetchers: BTreeMap<NodeId, Rc<Fetcher>> = BTreeMap::new();
     let mut leaders: BTreeMap<TopicPartition, NodeId> = BTreeMap::new();
     loop {
         for FollowedPartition { partition, leader } in
@@ -95,8 +94,8 @@ struct Session {
 }
 
 /// Fetches partitions from one leader.
-struct Fetcher<E: Env> {
-    client: ShardClient<E>,
+struct Fetcher {
+    client: ShardClient,
     config: Arc<ClusterConfig>,
     throttle: Rc<ReplicationThrottle>,
     node_id: NodeId,
@@ -122,9 +121,9 @@ enum ConnectionEnd {
     Failed(String),
 }
 
-impl<E: Env> Fetcher<E> {
+impl Fetcher {
     fn new(
-        client: ShardClient<E>,
+        client: ShardClient,
         config: Arc<ClusterConfig>,
         throttle: Rc<ReplicationThrottle>,
         (node_id, leader): (NodeId, NodeId),
@@ -197,7 +196,7 @@ impl<E: Env> Fetcher<E> {
         delay_ms.min(self.config.replication.backoff_ms.max(1))
     }
 
-    async fn connect(&self) -> Result<NodeConnection<E>, String> {
+    async fn connect(&self) -> Result<NodeConnection, String> {
         let address = broker_address(&self.client.image(), &self.config, self.leader)?;
         let client_id = format!("broker-{}-fetcher-{}", self.node_id, self.client.shard());
         let timeout_ms = self.config.connect_timeout_ms;
@@ -208,7 +207,7 @@ impl<E: Env> Fetcher<E> {
     }
 
     /// Fetches until the connection ends.
-    async fn fetch_all(self: &Rc<Self>, connection: &NodeConnection<E>) -> ConnectionEnd {
+    async fn fetch_all(self: &Rc<Self>, connection: &NodeConnection) -> ConnectionEnd {
         // Epoch 0 closes the session of the previous connection.
         let mut session = Session { id: self.session_id.get(), epoch: 0 };
         loop {

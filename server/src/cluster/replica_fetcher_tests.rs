@@ -5,9 +5,8 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use millrace_engine::codec::{Frame, Message, Reader};
-use millrace_engine::io::Env;
-use millrace_engine::types::{LeaderEpoch, Offset};
+use millrace_formats::codec::{Frame, Message, Reader};
+use millrace_formats::types::{LeaderEpoch, Offset};
 
 use super::test_follower::{BROKER_EPOCH, FOLLOWER, LEADER_EPOCH, TOPIC, batch, start_follower};
 use super::test_node::{on_shard, raw_frame, start_node};

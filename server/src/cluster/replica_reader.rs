@@ -9,14 +9,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_lite::future::BoxedLocal;
+use millrace_config::cluster::ClusterConfig;
 use millrace_engine::boot::BrokerSignals;
-use millrace_engine::io::Env;
-use millrace_engine::metadata::MetadataImage;
 use millrace_engine::rpc::{RecordSource, ShardClient};
-use millrace_engine::types::{NodeId, Offset, TopicPartition};
+use millrace_formats::types::{NodeId, Offset, TopicPartition};
+use millrace_io::Env;
+use millrace_metadata::MetadataImage;
 
 use super::connection::{NodeConnection, broker_address};
-use crate::config::cluster::ClusterConfig;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::FetchRequest;
 use crate::protocol::messages::fetch::{
@@ -29,18 +29,18 @@ const RESPONSE_BYTES: i32 = 1 << 20;
 const WAIT_MS: i32 = 5_000;
 
 /// The [`RecordSource`] of one shard.
-pub struct ReplicaReader<E: Env> {
-    env: E,
+pub struct ReplicaReader {
+    env: Env,
     signals: BrokerSignals,
     config: ClusterConfig,
     node_id: NodeId,
     /// The connection of the last request, if that has succeeded.
-    connection: RefCell<Option<(NodeId, NodeConnection<E>)>>,
+    connection: RefCell<Option<(NodeId, NodeConnection)>>,
 }
 
-impl<E: Env> ReplicaReader<E> {
+impl ReplicaReader {
     /// Lets the shard of `client` repair its replicas.
-    pub fn install(client: &ShardClient<E>, config: ClusterConfig, node_id: NodeId) {
+    pub fn install(client: &ShardClient, config: ClusterConfig, node_id: NodeId) {
         let (env, signals) = (client.env().clone(), client.signals().clone());
         let connection = RefCell::default();
         client.set_record_source(Rc::new(Self { env, signals, config, node_id, connection }));
@@ -50,7 +50,7 @@ impl<E: Env> ReplicaReader<E> {
         &self,
         image: &MetadataImage,
         broker: NodeId,
-    ) -> Result<NodeConnection<E>, String> {
+    ) -> Result<NodeConnection, String> {
         match self.connection.take() {
             Some((id, connection)) if id == broker && !connection.is_closed() => {
                 return Ok(connection);
@@ -74,7 +74,7 @@ impl<E: Env> ReplicaReader<E> {
     /// Returns the error code and the records.
     async fn call(
         &self,
-        connection: &NodeConnection<E>,
+        connection: &NodeConnection,
         request: &FetchRequest,
     ) -> Result<(i16, Bytes), String> {
         loop {
@@ -92,7 +92,7 @@ impl<E: Env> ReplicaReader<E> {
     }
 }
 
-impl<E: Env> RecordSource for ReplicaReader<E> {
+impl RecordSource for ReplicaReader {
     fn fetch(
         self: Rc<Self>,
         image: Arc<MetadataImage>,

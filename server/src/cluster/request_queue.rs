@@ -8,14 +8,13 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::{Rc, Weak};
 
-use millrace_engine::io::Env;
+use millrace_config::BrokerConfig;
+use millrace_config::cluster::ClusterConfig;
 use millrace_engine::rpc::ShardClient;
-use millrace_engine::types::NodeId;
+use millrace_formats::types::NodeId;
+use millrace_io::event::{Event, Slot};
 
 use super::connection::{HostPort, NodeConnection, broker_address};
-use crate::config::BrokerConfig;
-use crate::config::cluster::ClusterConfig;
-use crate::event::{Event, Slot};
 use crate::limits::QUEUED_REQUEST_ITEMS_MAX;
 use crate::protocol::messages::Request;
 
@@ -75,9 +74,9 @@ impl<R: BatchedRequest> Default for RequestQueues<R> {
 impl<R: BatchedRequest> RequestQueues<R> {
     /// Sends an item to another broker. `None` means that there was no answer, so the item may or may not have taken effect. If the future
     /// is dropped while the item is queued, it is not sent.
-    pub async fn send<E: Env>(
+    pub async fn send(
         &self,
-        client: &ShardClient<E>,
+        client: &ShardClient,
         config: &BrokerConfig,
         node: NodeId,
         item: R::Item,
@@ -122,15 +121,15 @@ impl<R: BatchedRequest> Queue<R> {
 }
 
 /// The task that serves the queue of one broker.
-struct Sender<E: Env> {
-    client: ShardClient<E>,
+struct Sender {
+    client: ShardClient,
     cluster: ClusterConfig,
     client_id: String,
     node: NodeId,
-    connection: Option<(HostPort, NodeConnection<E>)>,
+    connection: Option<(HostPort, NodeConnection)>,
 }
 
-impl<E: Env> Sender<E> {
+impl Sender {
     async fn run<R: BatchedRequest>(mut self, queue: Rc<Queue<R>>) {
         let mut has_failed = false;
         loop {
@@ -167,7 +166,7 @@ impl<E: Env> Sender<E> {
     }
 
     /// A connection to the current address of the broker, and the timeout of requests.
-    async fn connect(&mut self) -> Result<(&NodeConnection<E>, u64), String> {
+    async fn connect(&mut self) -> Result<(&NodeConnection, u64), String> {
         let address = broker_address(&self.client.image(), &self.cluster, self.node)?;
         let usable = self.connection.take().filter(|(to, it)| *to == address && !it.is_closed());
         let connection = match usable {

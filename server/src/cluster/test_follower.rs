@@ -7,24 +7,23 @@ use std::sync::mpsc::channel;
 
 use bytes::Bytes;
 use futures_lite::future::BoxedLocal;
-use millrace_engine::boot::cluster::{ClusterMember, ObserverIdentity, Quorum, QuorumError};
+use millrace_config::{BrokerConfig, HostEnvironment, load};
+use millrace_engine::boot::cluster::{ClusterHooks, ObserverIdentity, Quorum, QuorumError};
 use millrace_engine::boot::{
     BrokerSignals, EngineSettings, ShardServer, connect_shards, run_shard,
 };
-use millrace_engine::io::Env;
-use millrace_engine::io::sim::SimEnv;
-use millrace_engine::metadata::features::{METADATA_VERSION, METADATA_VERSION_MAX};
-use millrace_engine::metadata::observer::{
+use millrace_engine::rpc::ShardClient;
+use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
+use millrace_formats::types::{LeaderEpoch, NodeId, Offset, Uuid};
+use millrace_io::Env;
+use millrace_metadata::features::{METADATA_VERSION, METADATA_VERSION_MAX};
+use millrace_metadata::observer::{
     FetchTarget, FetchedMetadata, ObserverFetch, ObserverReply, QuorumLeader,
 };
-use millrace_engine::metadata::record::{self, MetadataRecord};
-use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
-use millrace_engine::rpc::ShardClient;
-use millrace_engine::topic_config::TopicConfig;
-use millrace_engine::types::{LeaderEpoch, NodeId, Offset, Uuid};
+use millrace_metadata::record::{self, MetadataRecord};
+use millrace_metadata::topic_config::TopicConfig;
 
 use super::replica_fetcher::replicate;
-use crate::config::{BrokerConfig, HostEnvironment, load};
 
 /// The id of the broker.
 pub const FOLLOWER: NodeId = 1;
@@ -47,7 +46,7 @@ pub(super) fn batch(
 
 /// The metadata log, with one batch for each record.
 #[derive(Clone)]
-struct MetadataLog(SimEnv, Rc<RefCell<Vec<Bytes>>>);
+struct MetadataLog(Env, Rc<RefCell<Vec<Bytes>>>);
 
 impl MetadataLog {
     fn append(&self, record: impl Into<MetadataRecord>) {
@@ -58,7 +57,7 @@ impl MetadataLog {
     }
 
     /// Registers the follower, and creates topics with one partition.
-    fn join(&self, client: &ShardClient<SimEnv>, topics: &[(&str, NodeId)]) {
+    fn join(&self, client: &ShardClient, topics: &[(&str, NodeId)]) {
         let log_dir = client.log_dirs().id(0).unwrap();
         client.signals().broker_epoch.set(BROKER_EPOCH);
         self.append(record::RegisterBroker {
@@ -118,24 +117,24 @@ impl Quorum for MetadataLog {
 }
 
 /// Starts a broker that follows the node with this port, and runs nothing of the server but the replica fetcher.
-pub async fn start_follower(env: &SimEnv, port: u16) -> (ShardClient<SimEnv>, Arc<BrokerConfig>) {
+pub async fn start_follower(env: &Env, port: u16) -> (ShardClient, Arc<BrokerConfig>) {
     start_broker(env, port, &[], "").await
 }
 
 /// The same with more settings, and more topics, each of which has one replica on the given broker.
 pub async fn start_broker(
-    env: &SimEnv,
+    env: &Env,
     port: u16,
     topics: &'static [(&str, NodeId)],
     properties: &str,
-) -> (ShardClient<SimEnv>, Arc<BrokerConfig>) {
+) -> (ShardClient, Arc<BrokerConfig>) {
     let log = MetadataLog(env.clone(), Rc::default());
     let feature_level = METADATA_VERSION_MAX;
     log.append(record::FeatureLevel { name: METADATA_VERSION.into(), feature_level });
     let (name, host) = ("PLAINTEXT".into(), "127.0.0.1".into());
     let end_points = vec![record::Endpoint { name, host, port, security_protocol: 0 }];
     log.append(record::RegisterBroker { broker_id: LEADER, end_points, ..Default::default() });
-    let member = ClusterMember {
+    let member = ClusterHooks {
         quorum: Rc::new(log.clone()),
         join: Box::new(move |client, _| {
             log.join(&client, topics);
@@ -149,7 +148,7 @@ pub async fn start_broker(
         load(properties.as_bytes(), &[], &HostEnvironment { cores: 1, host_name: None }).unwrap();
     let started = Rc::new(RefCell::new(None));
     let (slot, cluster) = (Rc::clone(&started), Arc::new(config.config.cluster.clone().unwrap()));
-    let serve: ShardServer<SimEnv> = Box::new(move |client, _| {
+    let serve: ShardServer = Box::new(move |client, _| {
         slot.replace(Some(client.clone()));
         Box::pin(replicate(client, cluster, FOLLOWER, 32 << 20))
     });

@@ -5,12 +5,13 @@ use std::rc::Rc;
 
 use bytes::{Bytes, BytesMut};
 use millrace_engine::boot::BrokerSignals;
-use millrace_engine::codec::{Frame, Reader};
-use millrace_engine::io::Env;
-use millrace_engine::io::network::{ListenSocket, Network, StreamSocket};
-use millrace_engine::io::sim::{Sim, SimEnv, SimStream};
-use millrace_engine::metadata::features::{METADATA_VERSION, METADATA_VERSION_MAX};
 use millrace_engine::rpc::ShardClient;
+use millrace_formats::codec::{Frame, Reader};
+use millrace_io::Env;
+use millrace_io::EnvStream;
+use millrace_io::network::StreamSocket;
+use millrace_io::sim::Sim;
+use millrace_metadata::features::{METADATA_VERSION, METADATA_VERSION_MAX};
 
 use super::connection::HostPort;
 use crate::protocol::frame::{response_frame, split_frame};
@@ -26,7 +27,7 @@ use crate::protocol::messages::{ApiVersionsResponse, FetchResponse};
 use crate::protocol::{ApiKey, ErrorCode, RequestHeader};
 
 /// Runs a test on a shard of a simulated machine and returns its output.
-pub fn on_shard<T: 'static, F>(main: impl FnOnce(SimEnv) -> F) -> T
+pub fn on_shard<T: 'static, F>(main: impl FnOnce(Env) -> F) -> T
 where
     F: Future<Output = T> + 'static,
 {
@@ -35,14 +36,14 @@ where
 }
 
 /// The client of a broker without running shards.
-pub fn client_of(env: &SimEnv) -> ShardClient<SimEnv> {
+pub fn client_of(env: &Env) -> ShardClient {
     ShardClient::new(env.clone(), 0, vec![None], BrokerSignals::new(vec![env.waker()]))
 }
 
 /// Starts a node on a free port. ApiVersions offers all versions that the broker knows. `answer` gets every other request, and
 /// returns the frame to send, or `None` to close the connection.
 pub async fn start_node(
-    env: &SimEnv,
+    env: &Env,
     answer: impl Fn(&RequestHeader, Reader) -> Option<Frame> + 'static,
 ) -> HostPort {
     start_node_with(env, versions_of(METADATA_VERSION_MAX), answer).await
@@ -50,7 +51,7 @@ pub async fn start_node(
 
 /// The same, with another response to ApiVersions.
 pub async fn start_node_with(
-    env: &SimEnv,
+    env: &Env,
     versions: ApiVersionsResponse,
     answer: impl Fn(&RequestHeader, Reader) -> Option<Frame> + 'static,
 ) -> HostPort {
@@ -69,7 +70,7 @@ pub async fn start_node_with(
 }
 
 async fn serve(
-    stream: &SimStream,
+    stream: &EnvStream,
     versions: &ApiVersionsResponse,
     answer: &impl Fn(&RequestHeader, Reader) -> Option<Frame>,
 ) {

@@ -6,13 +6,12 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
+use millrace_config::dynamic::throttled_rate;
 use millrace_engine::boot::SharedRate;
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::broker_config::BrokerOverrides;
-use millrace_engine::metadata::configs::Configs;
-use millrace_engine::types::{Nanos, NodeId, ShardId, TopicPartition};
-
-use crate::config::dynamic::throttled_rate;
+use millrace_formats::types::{Nanos, NodeId, ShardId, TopicPartition};
+use millrace_metadata::MetadataImage;
+use millrace_metadata::broker_config::BrokerOverrides;
+use millrace_metadata::configs::Configs;
 
 /// All shards of a follower together ask a leader for the records of so many seconds.
 const BURST_SECONDS: u64 = 2;
@@ -126,10 +125,10 @@ impl ActiveThrottle<'_> {
 
 #[cfg(test)]
 mod tests {
-    use millrace_engine::metadata::image::Provenance;
-    use millrace_engine::metadata::image_builder::ImageBuilder;
-    use millrace_engine::metadata::record::{Config, MetadataRecord, Partition, Topic};
-    use millrace_engine::types::Uuid;
+    use millrace_formats::types::Uuid;
+    use millrace_metadata::image::Provenance;
+    use millrace_metadata::image_builder::ImageBuilder;
+    use millrace_metadata::record::{Config, MetadataRecord, Partition, Topic};
 
     use super::*;
 

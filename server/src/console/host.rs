@@ -6,15 +6,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use millrace_config::BrokerConfig;
 use millrace_console::host::{Credentials, Host, HostError, Operation, Resource, User};
 use millrace_console::report::{Answer, Query, Topology};
-use millrace_engine::codec::Records;
-use millrace_engine::types::ShardId;
+use millrace_formats::codec::Records;
+use millrace_formats::types::ShardId;
 
 use super::queues::{ConsoleQueues, SHARD_TIMEOUT};
 use super::worker::{BrokerState, Job};
 use super::{login, reports};
-use crate::config::BrokerConfig;
 
 /// The most names that a shard authorizes before it serves clients again.
 const NAMES_PER_JOB: usize = 256;

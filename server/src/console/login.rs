@@ -3,20 +3,19 @@
 use std::net::SocketAddr;
 
 use aws_lc_rs::digest::{SHA256, digest};
+use millrace_config::sasl::SaslListener;
 use millrace_console::host::{Credentials, HostError, User};
-use millrace_engine::io::Env;
-use millrace_engine::metadata::MetadataImage;
+use millrace_metadata::MetadataImage;
 
 use crate::api::relay::authenticate;
 use crate::api::{Broker, Peer};
-use crate::config::sasl::SaslListener;
 use crate::metrics::AuthenticationResult;
 use crate::sasl::client::{ClientExchange, Login, LoginError, Password};
 use crate::sasl::{Mechanism, Secret};
 
 /// Tries each mechanism that takes such credentials, so the time of a failure does not show which of them know the user.
-pub(super) async fn log_in<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn log_in(
+    broker: &Broker,
     listener: &str,
     credentials: &Credentials,
     address: SocketAddr,

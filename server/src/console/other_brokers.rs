@@ -6,9 +6,8 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use millrace_console::host::{HostError, User};
-use millrace_engine::codec::{Reader, Records};
-use millrace_engine::io::Env;
-use millrace_engine::types::{Nanos, NodeId};
+use millrace_formats::codec::{Reader, Records};
+use millrace_formats::types::{Nanos, NodeId};
 
 use crate::api::relay::{Processed, RELAY_CLIENT_ID, admit_plain, charge_plain};
 use crate::api::{Broker, RequestContext};
@@ -25,15 +24,15 @@ const REQUEST_TIMEOUT_MS: u64 = 60_000;
 /// How long not to connect again after TLS or SASL has failed, which both brokers log.
 const REJECTION_MS: u64 = 30_000;
 
-pub(super) struct OtherBrokers<E: Env> {
-    broker: Rc<Broker<E>>,
-    idle: RefCell<Vec<NodeConnection<E>>>,
+pub(super) struct OtherBrokers {
+    broker: Rc<Broker>,
+    idle: RefCell<Vec<NodeConnection>>,
     /// The epoch of a broker's registration, and the time of the next attempt.
     rejections: RefCell<Vec<(i64, Nanos)>>,
 }
 
-impl<E: Env> OtherBrokers<E> {
-    pub(super) fn new(broker: Rc<Broker<E>>) -> Self {
+impl OtherBrokers {
+    pub(super) fn new(broker: Rc<Broker>) -> Self {
         Self { broker, idle: RefCell::default(), rejections: RefCell::default() }
     }
 
@@ -78,7 +77,7 @@ impl<E: Env> OtherBrokers<E> {
 
     async fn send_plain(
         &self,
-        connection: &NodeConnection<E>,
+        connection: &NodeConnection,
         node: NodeId,
         context: &RequestContext,
         body: Reader,
@@ -97,7 +96,7 @@ impl<E: Env> OtherBrokers<E> {
         Ok(Processed { payload: response.into(), pause_ms, memory: None })
     }
 
-    async fn acquire(&self, node: NodeId) -> Result<NodeConnection<E>, HostError> {
+    async fn acquire(&self, node: NodeId) -> Result<NodeConnection, HostError> {
         let (image, env) = (self.broker.image(), self.broker.client.env());
         let epoch = image.cluster.broker(node).filter(|it| !it.fenced).map(|it| it.epoch);
         let (Some(cluster), Some(epoch)) = (&self.broker.config.cluster, epoch) else {
@@ -126,13 +125,13 @@ impl<E: Env> OtherBrokers<E> {
     }
 
     /// Takes the connection that was used last, so that the other broker closes spare ones as idle.
-    fn take_idle(&self, address: &str) -> Option<NodeConnection<E>> {
+    fn take_idle(&self, address: &str) -> Option<NodeConnection> {
         let mut idle = self.idle.borrow_mut();
         idle.retain(|it| !it.is_closed());
         idle.iter().rposition(|it| it.node() == address).map(|at| idle.remove(at))
     }
 
-    fn release(&self, connection: NodeConnection<E>) {
+    fn release(&self, connection: NodeConnection) {
         let mut idle = self.idle.borrow_mut();
         if idle.iter().filter(|it| it.node() == connection.node()).count() < IDLE_MAX {
             idle.push(connection);
@@ -140,8 +139,8 @@ impl<E: Env> OtherBrokers<E> {
     }
 }
 
-async fn relay<E: Env>(
-    connection: &NodeConnection<E>,
+async fn relay(
+    connection: &NodeConnection,
     node: NodeId,
     request: &MillraceConsoleRequest,
 ) -> Result<Processed, HostError> {
@@ -160,8 +159,8 @@ async fn relay<E: Env>(
 }
 
 /// Answers ApiVersions with what the broker offered when the connection was opened.
-fn known_versions<E: Env>(
-    connection: &NodeConnection<E>,
+fn known_versions(
+    connection: &NodeConnection,
     context: &RequestContext,
 ) -> Result<Processed, HostError> {
     let apis = connection.offered_versions().iter().map(|(api, &(min_version, max_version))| {

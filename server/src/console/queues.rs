@@ -10,14 +10,13 @@ use crossbeam_queue::ArrayQueue;
 use millrace_console::host::HostError;
 use millrace_console::report::{Answer, Query};
 use millrace_engine::boot::BrokerSignals;
-use millrace_engine::io::Env;
-use millrace_engine::types::ShardId;
+use millrace_formats::types::ShardId;
 
 use super::reports;
 use super::worker::{Job, JobResult, Task, Worker};
-use crate::admin::AdminState;
 use crate::api::relay::Refusal;
 use crate::api::{Broker, RequestError, trends};
+use crate::http::AdminState;
 use crate::protocol::ErrorCode;
 
 /// The most jobs that wait for a shard. Each has a blocked thread, so only a stuck shard has that many.
@@ -57,7 +56,7 @@ impl ConsoleQueues {
     }
 
     /// Makes a shard serve this node's console, and those of other brokers.
-    pub(crate) fn serve<E: Env>(&self, broker: &Rc<Broker<E>>) {
+    pub(crate) fn serve(&self, broker: &Rc<Broker>) {
         let queues = self.clone();
         broker.reporter.get_or_init(|| Arc::new(move |query: &[u8]| queues.encoded_report(query)));
         let node = Arc::clone(&self.node);

@@ -8,20 +8,19 @@ use std::sync::mpsc::SyncSender;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
+use millrace_config::BrokerConfig;
 use millrace_console::host::{self, Credentials, HostError, THIS_BROKER, User};
 use millrace_console::report::Query;
-use millrace_engine::codec::{Reader, Records, Str};
-use millrace_engine::io::Env;
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::types::{Nanos, NodeId, TimestampMs};
+use millrace_formats::codec::{Reader, Records, Str};
+use millrace_formats::types::{Nanos, NodeId, TimestampMs};
+use millrace_io::event::race;
+use millrace_metadata::MetadataImage;
 
 use super::other_brokers::OtherBrokers;
 use super::{login, reports};
 use crate::api::authorization::{Operation, Resource};
 use crate::api::relay::{self, RELAYED};
 use crate::api::{Broker, Peer, RequestContext};
-use crate::config::BrokerConfig;
-use crate::event::race;
 use crate::protocol::{ApiKey, RequestHeader};
 
 /// A request fails if a quota would delay it for longer, because it occupies one of the console's few threads.
@@ -71,14 +70,14 @@ pub(super) struct BrokerState {
 /// many records can therefore still change the quota.
 type PauseKey = (String, NodeId, ApiKey);
 
-pub(super) struct Worker<E: Env> {
-    broker: Rc<Broker<E>>,
-    others: OtherBrokers<E>,
+pub(super) struct Worker {
+    broker: Rc<Broker>,
+    others: OtherBrokers,
     pauses: RefCell<Vec<(PauseKey, Nanos)>>,
 }
 
-impl<E: Env> Worker<E> {
-    pub(super) fn new(broker: Rc<Broker<E>>) -> Self {
+impl Worker {
+    pub(super) fn new(broker: Rc<Broker>) -> Self {
         Self { others: OtherBrokers::new(Rc::clone(&broker)), broker, pauses: RefCell::default() }
     }
 

@@ -10,14 +10,14 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use futures_lite::future::BoxedLocal;
-use millrace_engine::io::Env;
-use millrace_engine::io::join_all::join_all;
-use millrace_engine::metadata::cluster::BrokerImage;
-use millrace_engine::types::NodeId;
+use millrace_formats::types::NodeId;
+use millrace_io::Env;
+use millrace_io::event::race;
+use millrace_io::join_all::join_all;
+use millrace_metadata::cluster::BrokerImage;
 
 use crate::cluster::connection::{HostPort, resolve};
 use crate::cluster::probe::{Probe, probe};
-use crate::event::race;
 
 /// How long a probe waits for its connection. Milliseconds.
 const PROBE_TIMEOUT_MS: u64 = 300;
@@ -47,15 +47,18 @@ struct Watched {
 type EndSession = Box<dyn Fn(NodeId, i64) -> BoxedLocal<()>>;
 
 /// Watches the registered brokers.
-pub struct EarlyFencing<E> {
-    env: E,
+pub struct EarlyFencing {
+    env: Env,
     brokers: RefCell<BTreeMap<NodeId, Watched>>,
     end_session: EndSession,
 }
 
-impl<E: Env> EarlyFencing<E> {
+impl EarlyFencing {
     /// `end_session` gets the id and the epoch of a broker that is gone.
-    pub fn new(env: E, end_session: impl Fn(NodeId, i64) -> BoxedLocal<()> + 'static) -> Rc<Self> {
+    pub fn new(
+        env: Env,
+        end_session: impl Fn(NodeId, i64) -> BoxedLocal<()> + 'static,
+    ) -> Rc<Self> {
         Rc::new(Self { env, brokers: RefCell::default(), end_session: Box::new(end_session) })
     }
 

@@ -2,9 +2,8 @@
 
 use std::future::Future;
 
-use millrace_engine::io::network::{ListenSocket, Network};
-use millrace_engine::io::sim::{Sim, SimEnv, Wire};
-use millrace_engine::metadata::record::{Endpoint, RegisterBroker};
+use millrace_io::sim::{Sim, Wire};
+use millrace_metadata::record::{Endpoint, RegisterBroker};
 
 use super::*;
 
@@ -14,8 +13,8 @@ const EPOCH: i64 = 17;
 /// A controller, and a broker that accepts no connection itself, like a paused process.
 struct Scene {
     sim: Rc<Sim>,
-    fencing: Rc<EarlyFencing<SimEnv>>,
-    listener: Option<<SimEnv as Network>::Listener>,
+    fencing: Rc<EarlyFencing>,
+    listener: Option<millrace_io::EnvListener>,
     /// Another endpoint of the broker, on which nothing listens at first.
     late: SocketAddr,
     /// The broker's end of the connection with its heartbeats.

@@ -11,14 +11,13 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use millrace_base::typed_call::TypedCall;
 use millrace_controller::{NotController, Quorum, QuorumStatus};
-use millrace_engine::io::Env;
-use millrace_engine::metadata::controller::ControllerCall;
-use millrace_engine::metadata::controller::cluster_calls::EndSession;
-use millrace_engine::metadata::{MetadataImage, support};
 use millrace_engine::rpc::ShardClient;
-use millrace_engine::typed_call::TypedCall;
-use millrace_engine::types::NodeId;
+use millrace_formats::types::NodeId;
+use millrace_metadata::controller::ControllerCall;
+use millrace_metadata::controller::cluster_calls::EndSession;
+use millrace_metadata::{MetadataImage, support};
 
 use self::fencing::EarlyFencing;
 use self::report::ControllerReport;
@@ -27,13 +26,13 @@ use self::report::ControllerReport;
 const COUNT_INTERVAL_MS: u64 = 500;
 
 /// The controller of this process, as the handlers of its listeners see it.
-pub struct QuorumController<E: Env> {
+pub struct QuorumController {
     /// This node of the quorum.
-    pub quorum: Quorum<E>,
+    pub quorum: Quorum,
     /// Watches the brokers.
-    pub fencing: Rc<EarlyFencing<E>>,
+    pub fencing: Rc<EarlyFencing>,
     /// It has no shards, and only gives the handlers their metadata.
-    client: ShardClient<E>,
+    client: ShardClient,
     /// The image of the quorum that the client has a copy of, and the brokers in it that are not watched.
     published: RefCell<(Arc<MetadataImage>, Vec<NodeId>)>,
     has_authorizer: bool,
@@ -41,11 +40,11 @@ pub struct QuorumController<E: Env> {
     pub report: Arc<ControllerReport>,
 }
 
-impl<E: Env> QuorumController<E> {
+impl QuorumController {
     /// Keeps the metadata of `client` and the report up to date from now on.
     pub fn start(
-        quorum: Quorum<E>,
-        client: ShardClient<E>,
+        quorum: Quorum,
+        client: ShardClient,
         has_authorizer: bool,
         report: Arc<ControllerReport>,
     ) -> Rc<Self> {

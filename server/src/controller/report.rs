@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::thread::{self, Thread};
 
 use millrace_controller::{QuorumStatus, Role};
-use millrace_engine::metadata::MetadataImage;
+use millrace_metadata::MetadataImage;
 
 /// A number that the controller's thread sets.
 #[derive(Debug, Default)]

@@ -1,32 +1,28 @@
 //! The connections of a controller to the other controllers.
 
+use millrace_config::cluster::NodeSecurity;
 use millrace_controller::{Address, Connection, Transport};
-use millrace_engine::io::Env;
+use millrace_io::Env;
 
 use crate::cluster::connection::{HostPort, NodeConnection};
-use crate::config::cluster::NodeSecurity;
 use crate::protocol::ApiKey;
 use crate::protocol::messages::Request;
 
 /// Opens connections with the security of the first controller listener.
 #[derive(Clone)]
-pub struct NodeTransport<E> {
+pub struct NodeTransport {
     /// The environment of the controller's thread.
-    pub env: E,
+    pub env: Env,
     /// The client id of all requests.
     pub client_id: String,
     /// TLS and SASL.
     pub security: NodeSecurity,
 }
 
-impl<E: Env> Transport for NodeTransport<E> {
-    type Connection = NodeConnection<E>;
+impl Transport for NodeTransport {
+    type Connection = NodeConnection;
 
-    async fn connect(
-        &self,
-        address: &Address,
-        timeout_ms: u64,
-    ) -> Result<NodeConnection<E>, String> {
+    async fn connect(&self, address: &Address, timeout_ms: u64) -> Result<NodeConnection, String> {
         let Self { env, client_id, security } = self;
         let address = HostPort { host: address.host.clone(), port: address.port };
         let connected =
@@ -35,7 +31,7 @@ impl<E: Env> Transport for NodeTransport<E> {
     }
 }
 
-impl<E: Env> Connection for NodeConnection<E> {
+impl Connection for NodeConnection {
     fn offered_versions(&self, api: ApiKey) -> Option<(i16, i16)> {
         Self::offered_versions(self).get(&api).copied()
     }

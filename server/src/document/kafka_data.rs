@@ -1,6 +1,6 @@
 //! Generates `docs/reference/kafka-data.md` from the engine's table of what Kafka writes or lets operators configure.
 
-use millrace_engine::metadata::support::table::{ANY_OTHER, Handling, Kind, Row, TABLE};
+use millrace_metadata::support::table::{ANY_OTHER, Handling, Kind, Row, TABLE};
 
 const INTRODUCTION: &str = "\
 # Kafka's data and settings

@@ -1,14 +1,13 @@
 //! The partitions of a fetch whose records are in remote storage. They never delay the other partitions: until their downloads have
 //! arrived, they are treated like partitions without new records.
 
-use millrace_engine::io::Env;
 use millrace_engine::shard::call::{ReadError, Reader};
 use millrace_tiering::read::{FetchLimits, RemoteFetch};
 
 use super::{FetchReader, ReadResults, enforce_limits};
 use crate::remote_reads;
 
-impl<E: Env> FetchReader<'_, E> {
+impl FetchReader<'_> {
     /// Adds the remote records that are in memory.
     pub(super) async fn read_remote(&self, results: &mut ReadResults, limits: FetchLimits) {
         let (positions, fetches) = self.remote_fetches(results);

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use millrace_engine::io::Env;
 use millrace_engine::shard::call::{Read, ReadItem, Reader};
 use millrace_engine::shard::log_state::LogState;
-use millrace_engine::types::{ShardId, TopicPartition};
+use millrace_formats::types::{ShardId, TopicPartition};
 
 use super::plan::{Allowance, Expected, divide, starves_others};
 use super::{Bounds, FetchReader, ReadResults, enforce_limits};
@@ -60,7 +59,7 @@ fn superseding(earlier: ReadResults, mut results: ReadResults) -> ReadResults {
     results
 }
 
-impl<E: Env> FetchReader<'_, E> {
+impl FetchReader<'_> {
     /// Looks at the views of all partitions.
     pub(super) fn sources(&self) -> Vec<Source<'_>> {
         let sources = self.items().map(|item| {

@@ -5,10 +5,9 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use millrace_engine::io::Env;
 use millrace_engine::rpc::ShardClient;
 use millrace_engine::shard::call::Reader;
-use millrace_engine::types::ShardId;
+use millrace_formats::types::ShardId;
 
 use super::FetchReader;
 use super::shards::Source;
@@ -27,18 +26,18 @@ impl Drop for OverdueRead<'_> {
     }
 }
 
-fn overdue_reads<E: Env>(client: &ShardClient<E>, shard: ShardId) -> &AtomicUsize {
+fn overdue_reads(client: &ShardClient, shard: ShardId) -> &AtomicUsize {
     &client.signals().overdue_reads[client.log_dirs().index_for_shard(shard)]
 }
 
 /// Whether the log directory of a shard has an overdue read.
-pub(crate) fn is_stalled<E: Env>(client: &ShardClient<E>, shard: ShardId) -> bool {
+pub(crate) fn is_stalled(client: &ShardClient, shard: ShardId) -> bool {
     overdue_reads(client, shard).load(Relaxed) > 0 && !client.is_stopping()
 }
 
 /// Runs beside a read that waits for `awaited_shard`, and never ends.
-pub(crate) async fn watch_read<'a, E: Env, T>(
-    client: &'a ShardClient<E>,
+pub(crate) async fn watch_read<'a, T>(
+    client: &'a ShardClient,
     awaited_shard: impl Fn() -> ShardId,
     memory: &mut Reservation,
     overdue: &mut Option<OverdueRead<'a>>,
@@ -53,7 +52,7 @@ pub(crate) async fn watch_read<'a, E: Env, T>(
     }
 }
 
-impl<E: Env> FetchReader<'_, E> {
+impl FetchReader<'_> {
     /// Whether a consumer may read from one of several disks.
     pub(super) fn is_watched(&self, sources: &[Source<'_>]) -> bool {
         self.client.log_dirs().count() > 1

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use millrace_engine::codec::Str;
-use millrace_engine::types::Nanos;
+use millrace_formats::codec::Str;
+use millrace_formats::types::Nanos;
 
 /// Kafka's `min.incremental.fetch.session.eviction.ms`: a new session can evict one that has been unused
 /// for this long, or a smaller one of at least this age.

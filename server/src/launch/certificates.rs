@@ -4,8 +4,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use millrace_engine::io::Env;
-
 use super::{LaunchError, engine_error};
 use crate::api::Broker;
 
@@ -13,7 +11,7 @@ use crate::api::Broker;
 const RELOAD_INTERVAL_MS: u64 = 1_000;
 
 /// Applies the dynamic settings before a shard accepts its first connection. Shard 0 then watches for changes.
-pub(super) async fn open<E: Env>(broker: &Rc<Broker<E>>) -> Result<(), LaunchError> {
+pub(super) async fn open(broker: &Rc<Broker>) -> Result<(), LaunchError> {
     if broker.config.tls.contexts.is_empty() {
         return Ok(());
     }
@@ -24,20 +22,20 @@ pub(super) async fn open<E: Env>(broker: &Rc<Broker<E>>) -> Result<(), LaunchErr
     Ok(())
 }
 
-pub(super) fn watch<E: Env>(broker: &Rc<Broker<E>>) {
+pub(super) fn watch(broker: &Rc<Broker>) {
     if broker.client.shard() == 0 && !broker.config.tls.contexts.is_empty() {
         broker.client.env().spawn(refresh(Rc::clone(broker)));
     }
 }
 
 /// Whether this thread keeps the certificates and keys of all listeners up to date. A controller does until a broker runs beside it.
-pub(super) fn is_responsible<E: Env>(broker: &Broker<E>) -> bool {
+pub(super) fn is_responsible(broker: &Broker) -> bool {
     let is_relieved =
         broker.controller.as_ref().is_some_and(|it| it.report.has_broker.load(Ordering::Relaxed));
     !is_relieved && !broker.client.is_stopping()
 }
 
-async fn refresh<E: Env>(broker: Rc<Broker<E>>) {
+async fn refresh(broker: Rc<Broker>) {
     let env = broker.client.env();
     while is_responsible(&broker) {
         env.sleep_until(env.now().plus_ms(RELOAD_INTERVAL_MS)).await;

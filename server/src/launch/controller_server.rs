@@ -4,11 +4,16 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use millrace_config::BrokerConfig;
+use millrace_config::controller::ControllerConfig;
+use millrace_config::dynamic::ServerProperties;
+use millrace_config::initial_users::InitialUser;
+use millrace_config::listeners::Endpoint;
 use millrace_controller::{Address, Quorum, QuorumSettings};
 use millrace_engine::boot::BrokerSignals;
-use millrace_engine::io::Env;
-use millrace_engine::metadata::controller::ClusterSettings;
 use millrace_engine::rpc::ShardClient;
+use millrace_io::Env;
+use millrace_metadata::controller::ClusterSettings;
 
 use super::engine_settings::{
     configured_cluster_id, controller_settings, endpoints, initial_credentials,
@@ -16,11 +21,6 @@ use super::engine_settings::{
 use super::listeners::Addresses;
 use super::{LaunchError, certificates, engine_error, token_keys};
 use crate::api::{Broker, learn_own_password, node_logins};
-use crate::config::BrokerConfig;
-use crate::config::controller::ControllerConfig;
-use crate::config::dynamic::ServerProperties;
-use crate::config::initial_users::InitialUser;
-use crate::config::listeners::Endpoint;
 use crate::controller::QuorumController;
 use crate::controller::report::ControllerReport;
 use crate::controller::transport::NodeTransport;
@@ -41,13 +41,13 @@ pub struct ControllerTemplate {
 }
 
 /// A controller that accepts connections.
-pub struct RunningController<E: Env> {
+pub struct RunningController {
     /// Its node of the quorum.
-    pub quorum: Quorum<E>,
+    pub quorum: Quorum,
     signals: BrokerSignals,
 }
 
-impl<E: Env> RunningController<E> {
+impl RunningController {
     /// Hands the leadership over, and then accepts no further requests.
     pub async fn stop(&self) {
         self.quorum.stop().await;
@@ -116,11 +116,11 @@ impl ControllerTemplate {
     ///
     /// # Errors
     /// If the metadata directory cannot be used, or an address cannot be bound.
-    pub async fn start<E: Env>(
+    pub async fn start(
         self,
-        env: E,
+        env: Env,
         settings: QuorumSettings,
-    ) -> Result<RunningController<E>, LaunchError> {
+    ) -> Result<RunningController, LaunchError> {
         let Self { config, own, descriptors_max, addresses, counters, report } = self;
         let client_id = format!("raft-client-{}", config.node_id);
         let transport = NodeTransport { env: env.clone(), client_id, security: own.security };
@@ -163,10 +163,10 @@ impl ControllerTemplate {
 
 #[cfg(test)]
 mod tests {
-    use millrace_engine::metadata::broker_config::BrokerOverrides;
+    use millrace_config::{HostEnvironment, load};
+    use millrace_metadata::broker_config::BrokerOverrides;
 
     use super::*;
-    use crate::config::{HostEnvironment, load};
 
     fn settings(properties: &str) -> QuorumSettings {
         let text = format!(

@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-use millrace_engine::io::backend::Backend;
-use millrace_engine::io::ring::{RingEnv, RingOptions};
-use millrace_engine::io::runtime::{Runtime, ShardSpec};
-use millrace_engine::io::{Env, Wake};
+use millrace_io::backend::Backend;
+use millrace_io::ring::RingOptions;
+use millrace_io::runtime::{Runtime, ShardSpec};
+use millrace_io::{Env, Wake};
 
 use super::controller_server::ControllerTemplate;
 use super::termination::TerminationSignals;
@@ -51,7 +51,7 @@ impl ControllerThread {
         let is_woken = Arc::new(AtomicBool::new(false));
         let (started, result) = channel();
         let (own_report, own_is_woken) = (Arc::clone(&report), Arc::clone(&is_woken));
-        let main = async move |env: RingEnv| {
+        let main = async move |env: Env| {
             let settings = template.quorum_settings();
             let running = match template.start(env.clone(), settings).await {
                 Ok(running) => running,

@@ -2,22 +2,22 @@
 
 use std::sync::Arc;
 
+use millrace_config::BrokerConfig;
+use millrace_config::broker_config::{Durability, RecordValidation, SHARDS_MAX};
+use millrace_config::cluster::CLUSTER_ID;
+use millrace_config::dynamic::ServerProperties;
+use millrace_config::listeners::Listener;
+use millrace_config::topology::Topology;
+use millrace_coordinators::group::{GroupConfig, StateBudget};
 use millrace_engine::boot::{EngineSettings, ScrubSettings};
-use millrace_engine::group::{GroupConfig, StateBudget};
-use millrace_engine::io::backend::Backend;
-use millrace_engine::metadata::bootstrap::SUPPORTED_FEATURES;
-use millrace_engine::metadata::controller::ControllerSettings;
-use millrace_engine::metadata::record::{Endpoint, UserScramCredential};
 use millrace_engine::shard::CommitStrategy;
-use millrace_engine::topic_config::value::ConfigValue;
+use millrace_io::backend::Backend;
+use millrace_metadata::bootstrap::SUPPORTED_FEATURES;
+use millrace_metadata::controller::ControllerSettings;
+use millrace_metadata::record::{Endpoint, UserScramCredential};
+use millrace_metadata::topic_config::value::ConfigValue;
 
 use super::listeners::Addresses;
-use crate::config::BrokerConfig;
-use crate::config::broker_config::{Durability, RecordValidation, SHARDS_MAX};
-use crate::config::cluster::CLUSTER_ID;
-use crate::config::dynamic::ServerProperties;
-use crate::config::listeners::Listener;
-use crate::config::topology::Topology;
 use crate::limits::{CACHE_MEMORY_DIVISOR, RESPONSE_MEMORY_DIVISOR};
 
 /// The engine's settings. `addresses` has the ports that were chosen for listeners with port 0.
@@ -195,8 +195,9 @@ pub(super) fn log_resources(config: &BrokerConfig, settings: &EngineSettings) {
 
 #[cfg(test)]
 mod tests {
+    use millrace_config::{HostEnvironment, load};
+
     use super::*;
-    use crate::config::{HostEnvironment, load};
 
     fn settings(properties: &str) -> EngineSettings {
         let host = HostEnvironment { cores: 1, host_name: None };

@@ -4,10 +4,10 @@ use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 
+use millrace_config::listeners::Listener;
 use socket2::{Domain, Socket, Type};
 
 use super::LaunchError;
-use crate::config::listeners::Listener;
 
 /// How often, and with which delay, to try an address that is in use.
 const BIND_ATTEMPTS_MAX: usize = 300;
@@ -88,8 +88,9 @@ fn pause(time: Duration) {
 mod tests {
     use std::net::{TcpListener, TcpStream};
 
+    use millrace_config::{HostEnvironment, load};
+
     use super::*;
-    use crate::config::{HostEnvironment, load};
 
     #[test]
     fn reserved_port_is_taken_but_accepts_no_connections() {

@@ -3,13 +3,13 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use millrace_config::BrokerConfig;
 use millrace_controller::belongs_to_quorum;
 use millrace_engine::boot::METADATA_DIR;
 use millrace_engine::boot::lock::{DirLocks, LockError};
 use rustix::fs::{FsWord, statfs};
 
 use super::LaunchError;
-use crate::config::BrokerConfig;
 
 /// File systems in memory (`linux/magic.h`).
 const TMPFS_MAGIC: FsWord = 0x0102_1994;
@@ -99,8 +99,9 @@ fn loss_reason(path: &Path, file_system: FsWord) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use millrace_config::{HostEnvironment, load};
+
     use super::*;
-    use crate::config::{HostEnvironment, load};
 
     #[test]
     fn metadata_log_in_a_directory_of_its_own_is_refused_until_it_is_moved() {

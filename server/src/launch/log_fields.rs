@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use millrace_engine::text::escape::escape;
+use millrace_formats::text::escape::escape;
 use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::fmt::FormatFields;
 use tracing_subscriber::fmt::format::{DefaultFields, Writer};

@@ -7,7 +7,7 @@ use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-use crate::config::BrokerConfig;
+use millrace_config::BrokerConfig;
 
 /// What a node needs a port for.
 #[derive(Debug, Clone, Copy)]

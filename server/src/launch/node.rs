@@ -7,9 +7,11 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
+use millrace_config::BrokerConfig;
+use millrace_config::broker_config::Durability;
 use millrace_engine::boot::{self, BootError, BrokerIdentity, BrokerSignals, EngineSettings};
-use millrace_engine::memory::huge_pages::PostponedHugePages;
-use millrace_engine::types::ShardId;
+use millrace_formats::types::ShardId;
+use millrace_io::memory::huge_pages::PostponedHugePages;
 use millrace_store::StoreClient;
 use sd_notify::NotifyState;
 
@@ -22,13 +24,11 @@ use super::{
     Addresses, ControllerTemplate, LaunchError, Resources, ServerTemplate, engine_error,
     log_dir_location, ready_lines,
 };
-use crate::admin::console::ConsoleMount;
-use crate::admin::stalled_writes::StalledWrites;
-use crate::admin::{AdminState, RunningBroker};
 use crate::cli::Cli;
 use crate::cluster::controlled_shutdown::ControlledShutdown;
-use crate::config::BrokerConfig;
-use crate::config::broker_config::Durability;
+use crate::http::console::ConsoleMount;
+use crate::http::stalled_writes::StalledWrites;
+use crate::http::{AdminState, RunningBroker};
 use crate::limits::{
     CONTROLLED_SHUTDOWN_TIMEOUT_S, QUORUM_CHECK_INTERVAL_MS, REPEATED_WARNINGS_INTERVAL_MS,
     SHUTDOWN_WITHOUT_QUORUM_MS, WATCHDOG_INTERVAL_MS,
@@ -178,8 +178,8 @@ impl Node<'_> {
         server.store = tiering.map(|it| StoreSource::Client(StoreClient::start(&it.store)));
         let (shards, addresses) = (settings.shards, Arc::clone(&server.addresses));
         let (shutdown, shutdown_request) = ControlledShutdown::new();
-        let member = server.cluster_member(settings.endpoints.clone(), shutdown_request);
-        let shard_server = move |_shard: ShardId| server.shard_server();
+        let member = server.cluster_hooks(settings.endpoints.clone(), shutdown_request);
+        let shard_server = move |_shard: ShardId| server.server_hook();
         let is_cancelled = || self.termination.is_received() || self.has_controller_failed();
         let huge_pages = (shards > 1).then(PostponedHugePages::postpone).flatten();
         let started = boot::start(settings, member, &is_cancelled, shard_server);

@@ -1,9 +1,9 @@
 //! Limits of open files.
 
+use millrace_config::BrokerConfig;
 use millrace_engine::boot::DescriptorBudget;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::config::BrokerConfig;
 use crate::limits::ADMIN_CONNECTIONS_MAX;
 
 /// Descriptors of the process itself: standard streams, signals, locks, and the admin port with its connections.

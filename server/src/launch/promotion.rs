@@ -14,9 +14,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_lite::future;
+use millrace_config::controller::{QUORUM_ENABLE, is_only_local, may_become_quorum, widens_access};
+use millrace_config::resource_limits::ResourceLimits;
+use millrace_config::{BrokerConfig, ConfigErrors, HostEnvironment, LoadedConfig};
 use millrace_controller::belongs_to_quorum;
 use millrace_engine::boot::METADATA_DIR;
-use millrace_engine::io::Env;
 use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
 
 use super::listeners::{Addresses, reserve, reserve_free_addresses};
@@ -24,9 +26,6 @@ use super::neighbours::Need;
 use super::{certificates, token_keys};
 use crate::api::Broker;
 use crate::cli::Cli;
-use crate::config::controller::{QUORUM_ENABLE, is_only_local, may_become_quorum, widens_access};
-use crate::config::resource_limits::ResourceLimits;
-use crate::config::{BrokerConfig, ConfigErrors, HostEnvironment, LoadedConfig};
 use crate::memory_budget::{FrameBudgets, MemoryBudget};
 use crate::metrics::Counters;
 use crate::net::listener::Acceptor;
@@ -87,8 +86,8 @@ fn log_closed(reason: &dyn Error) {
 }
 
 /// Serves a controller listener until another node needs its port, and then leaves the port to that node and its restarts.
-async fn serve_while_free<E: Env>(
-    acceptor: Rc<Acceptor<E>>,
+async fn serve_while_free(
+    acceptor: Rc<Acceptor>,
     (name, address): (String, SocketAddr),
     awaits_neighbour: bool,
 ) -> io::Result<()> {
@@ -160,7 +159,7 @@ impl Promotion {
     }
 
     /// Opens the controller listeners beside those of `clients`, whose limits of connections they share.
-    pub(super) fn listen<E: Env>(&self, clients: &Acceptor<E>) {
+    pub(super) fn listen(&self, clients: &Acceptor) {
         let Broker { client, cluster_id, .. } = &*clients.broker;
         let config = Arc::clone(&self.config);
         let mut broker = Broker::new(client.clone(), config, cluster_id, Counters::new(0));

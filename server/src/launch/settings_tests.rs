@@ -22,17 +22,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_lite::future;
-use millrace_engine::codec::{Records, Str};
-use millrace_engine::io::Env;
-use millrace_engine::io::sim::{OpKind, Sim};
-use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
+use millrace_config::{HostEnvironment, load};
 use millrace_engine::shard::call::GetStats;
-use millrace_engine::types::Uuid;
+use millrace_formats::codec::{Records, Str};
+use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
+use millrace_formats::types::Uuid;
+use millrace_io::sim::{OpKind, Sim};
 
 use super::engine_settings::engine_settings;
 use crate::api::authorization::Authorizer;
 use crate::api::simulated_broker::{self, Client};
-use crate::config::{HostEnvironment, load};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages as m;
 

@@ -7,19 +7,19 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
+use millrace_config::BrokerConfig;
 use millrace_console::host::Host;
-use millrace_engine::boot::cluster::ClusterMember;
+use millrace_engine::boot::cluster::{ClusterHooks, ClusterMember};
 use millrace_engine::boot::{BrokerIdentity, EngineSettings, ShardServer};
-use millrace_engine::io::Env;
-use millrace_engine::metadata::record::Endpoint;
 use millrace_engine::rpc::ShardClient;
+use millrace_io::Env;
+use millrace_metadata::record::Endpoint;
 use millrace_store::Store;
 
 use super::engine_settings::engine_settings;
 use super::listeners::Addresses;
 use super::promotion::Promotion;
 use super::{LaunchError, certificates, startup_topics, token_keys};
-use crate::admin::queue::AdminQueue;
 use crate::api::{Broker, deliver_markers, node_logins, on_shard, serve_other_shards};
 use crate::cluster::controlled_shutdown::ShutdownRequest;
 use crate::cluster::controller_channel::ControllerChannel;
@@ -31,9 +31,9 @@ use crate::cluster::metadata_fetcher::MetadataFetcher;
 use crate::cluster::offsets_topic;
 use crate::cluster::replica_fetcher;
 use crate::cluster::replica_reader::ReplicaReader;
-use crate::config::BrokerConfig;
 use crate::console::{self, ConsoleQueues};
 use crate::fetch_sessions::FetchSessions;
+use crate::http::queue::AdminQueue;
 use crate::limits::METRICS_LOG_INTERVAL_MS;
 use crate::memory_budget::{MemoryBudget, SharedBudgets};
 use crate::metrics::Counters;
@@ -109,21 +109,41 @@ impl ServerTemplate {
 
     /// The server of one shard.
     #[must_use]
-    pub fn shard_server<E: Env>(&self) -> ShardServer<E> {
-        let server = self.clone();
-        Box::new(move |client, identity| Box::pin(server.serve(client, identity)))
+    pub fn shard_server<E: millrace_engine::io::Env>(&self) -> ShardServer<E> {
+        self.server_hook()
     }
 
     /// Connects the engine with the controllers, given the environment of shard 0. `None` for a single node.
     #[must_use]
-    pub fn cluster_member<E: Env>(
+    pub fn cluster_member<E: millrace_engine::io::Env>(
         &self,
         endpoints: Vec<Endpoint>,
         shutdown: ShutdownRequest,
     ) -> Option<Box<dyn FnOnce(E) -> ClusterMember<E> + Send>> {
+        let hooks = self.cluster_hooks(endpoints, shutdown)?;
+        Some(Box::new(move |env| hooks(env.into())))
+    }
+
+    /// [`Self::shard_server`] without a type parameter, which would compile the handlers again in the caller's crate.
+    #[inline(never)]
+    #[must_use]
+    #[doc(hidden)]
+    pub fn server_hook(&self) -> ShardServer {
+        let server = self.clone();
+        Box::new(move |client, identity| Box::pin(server.serve(client, identity)))
+    }
+
+    /// [`Self::cluster_member`] without a type parameter.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn cluster_hooks(
+        &self,
+        endpoints: Vec<Endpoint>,
+        shutdown: ShutdownRequest,
+    ) -> Option<Box<dyn FnOnce(Env) -> ClusterHooks + Send>> {
         let (config, cluster) = (Arc::clone(&self.config), self.config.cluster.clone()?);
         let lacks_leader = Arc::clone(&self.lacks_leader);
-        Some(Box::new(move |env| ClusterMember {
+        Some(Box::new(move |env| ClusterHooks {
             quorum: Rc::new(MetadataFetcher::reporting(env, &config, &cluster, lacks_leader)),
             join: remember_refusal(
                 join_hook(Arc::clone(&config), endpoints.clone(), shutdown),
@@ -134,7 +154,7 @@ impl ServerTemplate {
     }
 
     /// Listens on one shard, reports whether that worked, and logs the counters until the shard stops.
-    async fn serve<E: Env>(self, client: ShardClient<E>, identity: BrokerIdentity) {
+    async fn serve(self, client: ShardClient, identity: BrokerIdentity) {
         let config = Arc::clone(&self.config);
         let counters = self.counters.get(usize::from(client.shard())).map(Arc::clone);
         let counters = counters.expect("there are counters for every shard");
@@ -178,8 +198,8 @@ impl ServerTemplate {
 }
 
 /// Joins the memory for requests and responses with that of the other shards. Returns the main budget for requests.
-fn share_memory<E: Env>(
-    broker: &mut Broker<E>,
+fn share_memory(
+    broker: &mut Broker,
     shared: &SharedBudgets,
     by_log_dir: &[SharedBudgets],
 ) -> MemoryBudget {
@@ -199,8 +219,8 @@ fn share_memory<E: Env>(
 }
 
 /// Opens the listeners.
-pub(super) async fn listen<E: Env>(
-    acceptor: &Rc<Acceptor<E>>,
+pub(super) async fn listen(
+    acceptor: &Rc<Acceptor>,
     addresses: &Addresses,
 ) -> Result<(), LaunchError> {
     for (name, address) in addresses {
@@ -213,24 +233,24 @@ pub(super) async fn listen<E: Env>(
 }
 
 /// The connection for requests that the controllers of a cluster process. `None` in a single node.
-fn controllers_of<E: Env>(broker: &Broker<E>) -> Option<Controllers<E>> {
+fn controllers_of(broker: &Broker) -> Option<Controllers> {
     let cluster = broker.config.cluster.as_ref()?;
     let channel = ControllerChannel::of_broker(&broker.client, cluster, broker.node_id());
     Some(Controllers::new(channel.with_cluster_id(&broker.cluster_id), broker.node_id()))
 }
 
 /// Learns which versions of forwarded requests to offer. Only shard 0 connects for that, and the others when they have a request.
-async fn learn_controller_versions<E: Env>(broker: &Rc<Broker<E>>) {
+async fn learn_controller_versions(broker: &Rc<Broker>) {
     let Some(controllers) = &broker.controllers else { return };
     if broker.client.shard() == 0 {
         return controllers.connect().await;
     }
-    let known = |first: Rc<Broker<E>>| ready(first.controllers.as_ref().map(Controllers::versions));
+    let known = |first: Rc<Broker>| ready(first.controllers.as_ref().map(Controllers::versions));
     controllers.assume_versions(on_shard(broker, 0, known).await.unwrap_or_default());
 }
 
 /// Starts the tasks of a shard that talk to other nodes of the cluster.
-fn spawn_cluster_tasks<E: Env>(broker: &Broker<E>) {
+fn spawn_cluster_tasks(broker: &Broker) {
     let Some(cluster) = &broker.config.cluster else { return };
     let (client, node_id) = (&broker.client, broker.node_id());
     let replication = replica_fetcher::replicate(
@@ -254,7 +274,7 @@ fn spawn_cluster_tasks<E: Env>(broker: &Broker<E>) {
 }
 
 /// Logs the counters periodically while there is traffic. An idle broker sets no timer.
-async fn log_metrics<E: Env>(ctx: &Broker<E>) {
+async fn log_metrics(ctx: &Broker) {
     let env = ctx.client.env();
     loop {
         ctx.metrics.wait_for_traffic().await;

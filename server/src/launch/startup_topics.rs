@@ -3,8 +3,7 @@
 use std::rc::Rc;
 
 use futures_lite::future;
-use millrace_engine::io::Env;
-use millrace_engine::metadata::controller::call::NewTopic;
+use millrace_metadata::controller::call::NewTopic;
 
 use crate::api::{Broker, create_for_broker};
 
@@ -15,7 +14,7 @@ const RETRY_MS_MIN: u64 = 250;
 const RETRY_MS_MAX: u64 = 60_000;
 
 /// A single node creates the topics before this returns. A broker of a cluster may need other brokers, and does it in the background.
-pub(super) async fn create<E: Env>(broker: &Rc<Broker<E>>) {
+pub(super) async fn create(broker: &Rc<Broker>) {
     let (env, topics) = (broker.client.env(), &broker.config.startup_topics);
     if topics.is_empty() {
         return;
@@ -34,11 +33,11 @@ pub(super) async fn create<E: Env>(broker: &Rc<Broker<E>>) {
     }
 }
 
-fn is_missing<E: Env>(broker: &Broker<E>, topic: &NewTopic) -> bool {
+fn is_missing(broker: &Broker, topic: &NewTopic) -> bool {
     broker.image().topics.by_name(&topic.name).is_none()
 }
 
-async fn create_eventually<E: Env>(broker: Rc<Broker<E>>, topic: NewTopic) {
+async fn create_eventually(broker: Rc<Broker>, topic: NewTopic) {
     let env = broker.client.env();
     let needed = usize::from(topic.replication_factor.unsigned_abs());
     let (mut delay_ms, mut is_announced) = (RETRY_MS_MIN, false);

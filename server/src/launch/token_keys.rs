@@ -3,13 +3,12 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use millrace_engine::io::Env;
+use millrace_config::BrokerConfig;
+use millrace_config::sasl::Users;
 
 use super::certificates::is_responsible;
 use super::{LaunchError, engine_error};
 use crate::api::Broker;
-use crate::config::BrokerConfig;
-use crate::config::sasl::Users;
 use crate::sasl::oauth::key_source::KeySource;
 
 /// How often the broker checks whether a request is due. Milliseconds.
@@ -34,13 +33,13 @@ pub(super) fn open(config: &BrokerConfig) -> Result<(), LaunchError> {
 }
 
 /// Shard 0 schedules the later requests, which run on other threads.
-pub(super) fn watch<E: Env>(broker: &Rc<Broker<E>>) {
+pub(super) fn watch(broker: &Rc<Broker>) {
     for (_, keys) in sources(&broker.config).filter(|_| broker.client.shard() == 0) {
         broker.client.env().spawn(refresh(Rc::clone(broker), Arc::clone(keys)));
     }
 }
 
-async fn refresh<E: Env>(broker: Rc<Broker<E>>, keys: Arc<KeySource>) {
+async fn refresh(broker: Rc<Broker>, keys: Arc<KeySource>) {
     let env = broker.client.env();
     let mut last = env.now();
     while is_responsible(&broker) {

@@ -3,10 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use millrace_config::zookeeper::{servers, sign_of_cluster};
+use millrace_config::{BrokerConfig, META_PROPERTIES, properties};
 use millrace_engine::boot::METADATA_DIR;
-
-use crate::config::zookeeper::{servers, sign_of_cluster};
-use crate::config::{BrokerConfig, META_PROPERTIES, properties};
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ZooKeeperError {
@@ -61,8 +60,9 @@ fn has_zookeeper_format(log_dir: &Path) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use millrace_config::{HostEnvironment, load};
+
     use super::*;
-    use crate::config::{HostEnvironment, load};
 
     /// `settings` are separated by spaces.
     fn refusal(log_dir: &Path, settings: &str) -> Option<String> {

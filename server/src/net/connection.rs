@@ -12,16 +12,15 @@ use std::net::Shutdown;
 use std::pin::pin;
 use std::rc::Rc;
 
-use millrace_engine::io::Env;
-use millrace_engine::io::network::StreamSocket;
-use millrace_engine::types::Nanos;
+use millrace_formats::types::Nanos;
+use millrace_io::event::{Event, race_woken};
+use millrace_io::network::StreamSocket;
 
 use super::disconnect::CloseReason;
 use super::frame_memory::{FrameMemory, FrameNeed};
 use super::session::{NextStep, Session};
 use super::slow_sender::SenderWatch;
 use crate::api::{self, Broker, Peer, activity};
-use crate::event::{Event, race_woken};
 use crate::limits::{
     ACK_POLL_INTERVAL_MS, DIRECT_RECEIVE_BYTES, QUORUM_REQUEST_BYTES_MAX, SEND_BYTES,
     STALL_CHECK_INTERVAL_MS, STALL_PROGRESS_BYTES_MIN, STALL_TIMEOUT_MS,
@@ -31,8 +30,8 @@ use crate::metrics::AuthenticationResult;
 use crate::stages::{CompletedRequest, QueueClock};
 
 /// An established connection.
-pub struct Connection<E: Env, S> {
-    pub(super) broker: Rc<Broker<E>>,
+pub struct Connection<S> {
+    pub(super) broker: Rc<Broker>,
     pub(super) stream: S,
     pub(super) peer: Rc<Peer>,
     pub(super) session: RefCell<Session>,
@@ -68,10 +67,10 @@ struct AckProgress {
     wait_count: u64,
 }
 
-impl<E: Env, S: StreamSocket> Connection<E, S> {
+impl<S: StreamSocket> Connection<S> {
     /// Creates the state of a new connection. `budget` limits the memory of its requests.
     #[must_use]
-    pub fn new(broker: Rc<Broker<E>>, stream: S, peer: Rc<Peer>, budget: &MemoryBudget) -> Self {
+    pub fn new(broker: Rc<Broker>, stream: S, peer: Rc<Peer>, budget: &MemoryBudget) -> Self {
         let least = if broker.controller.is_some() { QUORUM_REQUEST_BYTES_MAX } else { 0 };
         let session =
             RefCell::new(Session::new(broker.config.network.request_bytes_max.max(least)));

@@ -6,14 +6,14 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use millrace_engine::io::Env;
-use millrace_engine::io::network::StreamSocket;
-use millrace_engine::metadata::access::Quotas;
-use millrace_engine::metadata::quota_kind::{IP, QuotaKind};
+use millrace_config::quotas::{QuotaWindows, listener_connection_rate, protected_listener};
+use millrace_io::EnvStream;
+use millrace_io::network::StreamSocket;
+use millrace_metadata::access::Quotas;
+use millrace_metadata::quota_kind::{IP, QuotaKind};
 
 use super::listener::resolve_host;
 use crate::api::{Broker, Rate};
-use crate::config::quotas::{QuotaWindows, listener_connection_rate, protected_listener};
 
 const KIND: QuotaKind = QuotaKind::Connection;
 /// How many refused connections of a listener a shard keeps open to slow their clients down.
@@ -23,8 +23,8 @@ const HELD_MAX: usize = 16;
 type AddressQuotas = BTreeMap<Option<IpAddr>, f64>;
 
 /// The limits of one listener on one shard. All shards share the usage.
-pub(super) struct ConnectionRates<'a, E: Env> {
-    broker: &'a Broker<E>,
+pub(super) struct ConnectionRates<'a> {
+    broker: &'a Broker,
     listener: &'a str,
     windows: QuotaWindows,
     /// The metadata that `addresses` come from.
@@ -34,8 +34,8 @@ pub(super) struct ConnectionRates<'a, E: Env> {
     held: Rc<()>,
 }
 
-impl<'a, E: Env> ConnectionRates<'a, E> {
-    pub(super) fn new(broker: &'a Broker<E>, listener: &'a str) -> Self {
+impl<'a> ConnectionRates<'a> {
+    pub(super) fn new(broker: &'a Broker, listener: &'a str) -> Self {
         Self {
             broker,
             listener,
@@ -47,7 +47,7 @@ impl<'a, E: Env> ConnectionRates<'a, E> {
     }
 
     /// Returns a new connection when the listener and the broker are within their limits, unless its address exceeds its quota.
-    pub(super) async fn admit(&mut self, stream: E::Stream) -> Option<E::Stream> {
+    pub(super) async fn admit(&mut self, stream: EnvStream) -> Option<EnvStream> {
         let env = self.broker.client.env();
         if let Some(address) = stream.peer_addr().map(|address| address.ip().to_canonical())
             && let Some(rate) = self.quota_of(address).await
@@ -82,7 +82,7 @@ impl<'a, E: Env> ConnectionRates<'a, E> {
     }
 
     /// Like Kafka, closes the connection only after the throttle time, so that its client does not try again at once.
-    fn refuse(&self, stream: E::Stream, throttle_ms: u64) {
+    fn refuse(&self, stream: EnvStream, throttle_ms: u64) {
         self.broker.metrics.count_throttle(KIND, throttle_ms);
         self.broker.metrics.connection_refused();
         if Rc::strong_count(&self.held) <= HELD_MAX {

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use millrace_engine::types::ShardId;
+use millrace_formats::types::ShardId;
 
 use super::session::SessionError;
 use crate::api::{Peer, RequestError};

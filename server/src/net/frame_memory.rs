@@ -11,14 +11,13 @@
 
 use std::future::pending;
 
-use millrace_engine::io::Env;
-use millrace_engine::io::network::StreamSocket;
+use millrace_config::quotas::protected_listener;
+use millrace_io::event::race;
+use millrace_io::network::StreamSocket;
 
 use super::connection::Connection;
 use super::disconnect::CloseReason;
 use crate::api::ResponseFuture;
-use crate::config::quotas::protected_listener;
-use crate::event::race;
 use crate::limits::{ACK_POLL_INTERVAL_MS, MEMORY_WAIT_MS};
 use crate::memory_budget::{MemoryBudget, Reservation};
 use crate::protocol::ApiKey;
@@ -109,7 +108,7 @@ async fn grow_if(is_allowed: bool, memory: &mut Reservation, bytes: usize) {
     if is_allowed { memory.reserve(bytes - memory.bytes()).await } else { pending().await }
 }
 
-impl<E: Env, S: StreamSocket> Connection<E, S> {
+impl<S: StreamSocket> Connection<S> {
     /// Waits until a frame has the memory that it needs now, or all of its memory.
     pub(super) async fn reserve(
         &self,

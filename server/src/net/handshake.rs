@@ -1,16 +1,15 @@
 //! The limits of a connection while its client authenticates with SASL.
 
-use millrace_engine::io::Env;
-use millrace_engine::io::network::StreamSocket;
+use millrace_io::event::race;
+use millrace_io::network::StreamSocket;
 
 use super::connection::Connection;
 use super::disconnect::CloseReason;
 use crate::api;
-use crate::event::race;
 use crate::handshake_memory::HandshakeMemory;
 use crate::limits::HANDSHAKE_RECEIVE_BYTES;
 
-impl<E: Env, S: StreamSocket> Connection<E, S> {
+impl<S: StreamSocket> Connection<S> {
     /// Receives and starts requests until the client is authenticated.
     pub(super) async fn authenticate(&self) -> Result<(), CloseReason> {
         let timeout_ms = self.broker.config.network.handshake_timeout_ms;

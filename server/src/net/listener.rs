@@ -12,9 +12,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::BytesMut;
-use millrace_engine::io::Env;
-use millrace_engine::io::network::{ListenSocket, SocketOptions, StreamSocket};
-use millrace_engine::types::ShardId;
+use millrace_config::BrokerConfig;
+use millrace_config::broker_config::NetworkConfig;
+use millrace_config::quotas::{listener_connections_max, protected_listener};
+use millrace_formats::types::ShardId;
+use millrace_io::EnvListener;
+use millrace_io::EnvStream;
+use millrace_io::event::yield_now;
+use millrace_io::network::{SocketOptions, StreamSocket};
 
 use self::relocation::Established;
 use super::connection::Connection;
@@ -22,10 +27,6 @@ use super::connection_rate::ConnectionRates;
 use super::disconnect::{CloseReason, log_disconnect};
 use super::tls::TlsListener;
 use crate::api::{Broker, Peer, Principal};
-use crate::config::BrokerConfig;
-use crate::config::broker_config::NetworkConfig;
-use crate::config::quotas::{listener_connections_max, protected_listener};
-use crate::event::yield_now;
 use crate::limits::{ACCEPT_PAUSE_MS, BROKER_DESCRIPTORS_DIVISOR, BROKER_DESCRIPTORS_MAX};
 use crate::memory_budget::MemoryBudget;
 
@@ -215,9 +216,9 @@ impl Drop for ConnectionPermit {
 }
 
 /// Accepts the connections of one shard.
-pub struct Acceptor<E: Env> {
+pub struct Acceptor {
     /// The broker that serves the connections.
-    pub broker: Rc<Broker<E>>,
+    pub broker: Rc<Broker>,
     /// The memory budget for requests.
     pub request_memory: MemoryBudget,
     /// Limits on the number of connections, shared by all shards.
@@ -226,7 +227,7 @@ pub struct Acceptor<E: Env> {
     pub limits: RefCell<(Arc<BrokerConfig>, Arc<ConnectionLimits>)>,
 }
 
-impl<E: Env> Acceptor<E> {
+impl Acceptor {
     /// Binds `address` and accepts connections for the listener `name` in the background.
     ///
     /// # Errors
@@ -241,7 +242,7 @@ impl<E: Env> Acceptor<E> {
     }
 
     /// Accepts connections until the future is dropped.
-    pub(crate) async fn accept(self: Rc<Self>, listener: &E::Listener, name: &Rc<str>) {
+    pub(crate) async fn accept(self: Rc<Self>, listener: &EnvListener, name: &Rc<str>) {
         let env = self.broker.client.env();
         let tls = TlsListener::new(&self.broker.config, name).map(Rc::new);
         let mut is_paused = false;
@@ -331,7 +332,7 @@ impl<E: Env> Acceptor<E> {
     /// Serves a new connection in a task of its own, unless there are too many.
     fn serve(
         self: &Rc<Self>,
-        stream: E::Stream,
+        stream: EnvStream,
         listener: &Rc<str>,
         tls: Option<Rc<TlsListener>>,
         limits: &ConnectionLimits,
@@ -430,8 +431,9 @@ fn is_resource_exhausted(error: &io::Error) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use millrace_config::{HostEnvironment, load};
+
     use super::*;
-    use crate::config::{HostEnvironment, load};
 
     fn config(properties: &str) -> BrokerConfig {
         let host = HostEnvironment { cores: 1, host_name: None };

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::task::{Context, Poll, Waker};
 
 use bytes::{Bytes, BytesMut};
-use millrace_engine::codec::Frame;
+use millrace_formats::codec::Frame;
 
 use crate::api::{self, Outcome, RequestError, ResponseFuture};
 use crate::limits::{

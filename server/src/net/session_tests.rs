@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::rc::Rc;
 
-use millrace_engine::codec::Frame;
+use millrace_formats::codec::Frame;
 use proptest::prelude::*;
 
 use super::*;

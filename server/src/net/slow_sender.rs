@@ -2,11 +2,11 @@
 
 use std::cell::RefCell;
 
-use millrace_engine::io::Env;
-use millrace_engine::io::network::StreamSocket;
+use millrace_io::Env;
+use millrace_io::event::Event;
+use millrace_io::network::StreamSocket;
 
 use super::disconnect::CloseReason;
-use crate::event::Event;
 use crate::limits::{SENDER_STALL_TIMEOUT_MS, STALL_CHECK_INTERVAL_MS, STALL_PROGRESS_BYTES_MIN};
 use crate::memory_budget::MemoryBudget;
 
@@ -39,7 +39,7 @@ impl SenderWatch {
     }
 
     /// Returns when the connection must be closed.
-    pub(super) async fn run(&self, env: &impl Env, stream: &impl StreamSocket) -> CloseReason {
+    pub(super) async fn run(&self, env: &Env, stream: &impl StreamSocket) -> CloseReason {
         loop {
             if self.frame.borrow().is_none() {
                 self.started.wait().await;

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use millrace_engine::io::Env;
+use millrace_config::BrokerConfig;
+use millrace_io::Env;
+use millrace_io::EnvStream;
+use millrace_io::event::race;
 
 use super::disconnect::CloseReason;
 use crate::api::Principal;
-use crate::config::BrokerConfig;
-use crate::event::race;
 use crate::tls::{PrincipalRules, Reloading};
 use crate::tls_stream::{HandshakeBudget, HandshakeError, TlsStream};
 
@@ -33,11 +34,11 @@ impl TlsListener {
     }
 
     /// Completes the handshake. Returns the principal too, unless SASL decides it.
-    pub(crate) async fn accept<E: Env>(
+    pub(crate) async fn accept(
         &self,
-        env: &E,
-        stream: E::Stream,
-    ) -> Result<(TlsStream<E, E::Stream>, Option<Principal>), CloseReason> {
+        env: &Env,
+        stream: EnvStream,
+    ) -> Result<(TlsStream<EnvStream>, Option<Principal>), CloseReason> {
         let config = self.context.server().ok_or(CloseReason::BrokerStopping)?;
         let handshake = async {
             TlsStream::accept(env, stream, config, &self.budget).await.map_err(

@@ -1,6 +1,6 @@
 //! Latency of Fetch requests, by stage. The time that a request waits for new records, as its client asked for, is counted separately.
 
-use millrace_engine::types::Nanos;
+use millrace_formats::types::Nanos;
 
 use super::{Histogram, MainTopic};
 

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use millrace_engine::codec::Str;
-use millrace_engine::types::Nanos;
+use millrace_formats::codec::Str;
+use millrace_formats::types::Nanos;
 
 use super::{ProduceTrace, StageTimes};
 use crate::limits::{SLOW_CLIENT_ID_BYTES, SLOW_REQUESTS_PER_SECOND, SLOW_SECONDS};

@@ -3,10 +3,9 @@
 use std::future::ready;
 use std::rc::Rc;
 
-use millrace_engine::io::Env;
-use millrace_engine::metadata::controller::call::CreateTopics;
-use millrace_engine::metadata::controller::topic_name::CLUSTER_METADATA;
 use millrace_engine::rpc::CONTROLLER_SHARD;
+use millrace_metadata::controller::call::CreateTopics;
+use millrace_metadata::controller::topic_name::CLUSTER_METADATA;
 
 use crate::api::{Broker, on_shard};
 use crate::cluster::controller_channel::ControllerChannel;
@@ -19,7 +18,7 @@ use crate::protocol::messages::describe_quorum::{
 const POLL_INTERVAL_MS: u64 = 100;
 
 /// The caller limits the time.
-pub(super) async fn wait<E: Env>(broker: &Rc<Broker<E>>) -> Result<(), String> {
+pub(super) async fn wait(broker: &Rc<Broker>) -> Result<(), String> {
     let Some(cluster) = &broker.config.cluster else {
         // Every reply waits until all shards have the earlier changes.
         let nothing = CreateTopics { topics: Vec::new(), validate_only: true };
@@ -39,7 +38,7 @@ pub(super) async fn wait<E: Env>(broker: &Rc<Broker<E>>) -> Result<(), String> {
         }
     }
     // Only shard 0 knows the offsets of no-op records. Its reply arrives after the updates that it has published.
-    let offset = |first: Rc<Broker<E>>| ready(first.image().provenance.offset);
+    let offset = |first: Rc<Broker>| ready(first.image().provenance.offset);
     while on_shard(broker, CONTROLLER_SHARD, offset).await < latest.high_watermark - 1 {
         env.sleep_until(env.now().plus_ms(POLL_INTERVAL_MS)).await;
     }
@@ -56,7 +55,7 @@ fn still_leads(first: &Quorum, latest: &Quorum) -> bool {
     latest.high_watermark >= 0 && following.count() > latest.current_voters.len() / 2
 }
 
-async fn describe<E: Env>(controllers: &ControllerChannel<E>) -> Result<Quorum, String> {
+async fn describe(controllers: &ControllerChannel) -> Result<Quorum, String> {
     let topic = DescribeQuorumRequestTopic {
         topic_name: CLUSTER_METADATA.into(),
         partitions: vec![Default::default()],

@@ -7,13 +7,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_engine::io::Env;
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::controller::internal_topics;
+use millrace_base::typed_call::TypedCall;
 use millrace_engine::shard::call::{Call, Isolation, OffsetSpec, Reply};
-use millrace_engine::topic_config::TopicConfig;
-use millrace_engine::typed_call::TypedCall;
-use millrace_engine::types::{Nanos, NodeId, Offset, ShardId, TimestampMs, TopicPartition};
+use millrace_formats::types::{Nanos, NodeId, Offset, ShardId, TimestampMs, TopicPartition};
+use millrace_io::Env;
+use millrace_metadata::MetadataImage;
+use millrace_metadata::controller::internal_topics;
+use millrace_metadata::topic_config::TopicConfig;
 use millrace_tiering::host::{Bound, Found, Led, Local, Urgency, Work};
 use millrace_tiering::settings::TieringSettings;
 use millrace_tiering::{Host, TieringError};
@@ -28,8 +28,8 @@ const TIMEOUT_MS: u64 = 10_000;
 /// The size of a read. Many partitions are read at once.
 const FETCH_BYTES: u32 = 64 << 10;
 
-pub(super) struct BrokerHost<E: Env> {
-    broker: Rc<Broker<E>>,
+pub(super) struct BrokerHost {
+    broker: Rc<Broker>,
     initial_settings: TieringSettings,
     requests: LeaderRequests,
 }
@@ -53,12 +53,12 @@ impl TypedCall<Call> for Untyped {
     }
 }
 
-impl<E: Env> BrokerHost<E> {
-    pub fn new(broker: Rc<Broker<E>>, initial_settings: TieringSettings) -> Self {
+impl BrokerHost {
+    pub fn new(broker: Rc<Broker>, initial_settings: TieringSettings) -> Self {
         Self { broker, initial_settings, requests: LeaderRequests::default() }
     }
 
-    fn env(&self) -> &E {
+    fn env(&self) -> &Env {
         self.broker.client.env()
     }
 
@@ -73,7 +73,7 @@ impl<E: Env> BrokerHost<E> {
         Ok(dir.join(name))
     }
 
-    fn leader(&self, log: Led) -> Result<Leader<'_, E>, String> {
+    fn leader(&self, log: Led) -> Result<Leader<'_>, String> {
         let leader = Leader::of(&self.broker, &self.requests, log.partition).map_err(explain)?;
         if leader.epoch == log.epoch {
             Ok(leader)
@@ -96,7 +96,7 @@ pub(super) fn explain(error: ErrorCode) -> String {
     format!("{error} ({reason})")
 }
 
-impl<E: Env> Host for BrokerHost<E> {
+impl Host for BrokerHost {
     fn node_id(&self) -> NodeId {
         self.broker.node_id()
     }
@@ -120,7 +120,7 @@ impl<E: Env> Host for BrokerHost<E> {
     }
 
     fn sensitive_settings(&self) -> fn(&str) -> bool {
-        crate::config::describe::is_sensitive
+        millrace_config::describe::is_sensitive
     }
 
     fn image(&self) -> Arc<MetadataImage> {

@@ -8,14 +8,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Waker;
 
-use millrace_engine::io::Env;
+use checked_store::CheckedStore;
+use host::BrokerHost;
 use millrace_store::{Store, StoreClient, StoreError};
 use millrace_tiering::{Host, Tiering};
 
 use crate::api::Broker;
 use crate::tiering_calls::hosting_shard;
-use checked_store::CheckedStore;
-use host::BrokerHost;
 
 /// How often a broker of a new cluster checks whether it can create `__remote_log_metadata`.
 const CREATION_INTERVAL_MS: u64 = 200;
@@ -32,7 +31,7 @@ pub enum StoreSource {
 }
 
 /// Starts tiered storage, if this shard hosts it.
-pub fn start<E: Env>(broker: &Rc<Broker<E>>, source: StoreSource) {
+pub fn start(broker: &Rc<Broker>, source: StoreSource) {
     let client = broker.client.clone();
     let is_host = client.shard() == hosting_shard(&client);
     let Some(config) = broker.config.tiering.as_ref().filter(|_| is_host) else { return };

@@ -5,8 +5,7 @@ use std::net::{Shutdown, SocketAddr};
 use std::ops::Deref;
 
 use bytes::{Bytes, BytesMut};
-use millrace_engine::io::Env;
-use millrace_engine::io::network::{SocketOptions, StreamSocket};
+use millrace_io::network::{SocketOptions, StreamSocket};
 
 use super::TlsStream;
 
@@ -19,7 +18,7 @@ pub enum Either<P, T> {
 }
 
 /// A connection of the environment, with or without TLS.
-pub type EitherStream<E, S> = Either<S, TlsStream<E, S>>;
+pub type EitherStream<S> = Either<S, TlsStream<S>>;
 
 macro_rules! either {
     ($value:expr, $inner:ident => $body:expr) => {
@@ -38,7 +37,7 @@ impl<P: Deref<Target = [u8]>> Deref for Either<P, BytesMut> {
     }
 }
 
-impl<E: Env, S: StreamSocket> StreamSocket for EitherStream<E, S> {
+impl<S: StreamSocket> StreamSocket for EitherStream<S> {
     type Received = Either<S::Received, BytesMut>;
 
     fn peer_addr(&self) -> Option<SocketAddr> {

@@ -4,8 +4,8 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use millrace_engine::io::Env;
-use millrace_engine::io::network::StreamSocket;
+use millrace_io::Env;
+use millrace_io::network::StreamSocket;
 use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};
 
 use super::{RECORD_BYTES, TlsSession, TlsStream};
@@ -65,13 +65,13 @@ pub enum HandshakeError {
     Io(#[from] io::Error),
 }
 
-impl<E: Env, S: StreamSocket> TlsStream<E, S> {
+impl<S: StreamSocket> TlsStream<S> {
     /// The server's side of a handshake. The caller sets the deadline.
     ///
     /// # Errors
     /// Why the handshake has failed.
     pub async fn accept(
-        env: &E,
+        env: &Env,
         stream: S,
         config: Arc<ServerConfig>,
         budget: &HandshakeBudget,
@@ -92,7 +92,7 @@ impl<E: Env, S: StreamSocket> TlsStream<E, S> {
     /// # Errors
     /// Why the handshake has failed. In TLS 1.3, the server's refusal of the client's certificate is an error of the first receive.
     pub async fn connect(
-        env: &E,
+        env: &Env,
         stream: S,
         config: Arc<ClientConfig>,
         host: &str,
@@ -103,8 +103,8 @@ impl<E: Env, S: StreamSocket> TlsStream<E, S> {
     }
 }
 
-struct Handshake<'a, E, S> {
-    env: &'a E,
+struct Handshake<'a, S> {
+    env: &'a Env,
     stream: S,
     /// `None` on the client's side.
     budget: Option<&'a HandshakeBudget>,
@@ -113,8 +113,8 @@ struct Handshake<'a, E, S> {
     received_bytes: usize,
 }
 
-impl<'a, E: Env, S: StreamSocket> Handshake<'a, E, S> {
-    const fn new(env: &'a E, stream: S, budget: Option<&'a HandshakeBudget>) -> Self {
+impl<'a, S: StreamSocket> Handshake<'a, S> {
+    const fn new(env: &'a Env, stream: S, budget: Option<&'a HandshakeBudget>) -> Self {
         Self { env, stream, budget, memory: None, input: Vec::new(), received_bytes: 0 }
     }
 
@@ -157,10 +157,7 @@ impl<'a, E: Env, S: StreamSocket> Handshake<'a, E, S> {
         }
     }
 
-    async fn complete(
-        mut self,
-        mut tls: Box<Connection>,
-    ) -> Result<TlsStream<E, S>, HandshakeError> {
+    async fn complete(mut self, mut tls: Box<Connection>) -> Result<TlsStream<S>, HandshakeError> {
         // rustls gets one record at a time, and gives it away at once.
         tls.set_buffer_limit(None);
         let mut session = TlsSession { tls, ciphertext: BytesMut::new(), has_ended: false };

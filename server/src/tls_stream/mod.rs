@@ -15,13 +15,13 @@ use std::net::{Shutdown, SocketAddr};
 use std::rc::Rc;
 
 use bytes::{Buf, Bytes, BytesMut};
-use millrace_engine::io::Env;
-use millrace_engine::io::network::{SocketOptions, StreamSocket};
+use millrace_io::Env;
+use millrace_io::event::{race, yield_now};
+use millrace_io::network::{SocketOptions, StreamSocket};
 use rustls::Connection;
 
 pub use self::either::{Either, EitherStream};
 pub use self::handshake::{HandshakeBudget, HandshakeError};
-use crate::event::{race, yield_now};
 use crate::tls::explain;
 
 /// The most plaintext in a record. Bytes.
@@ -36,8 +36,8 @@ const BLOCK_BYTES: usize = 256 * 1024;
 const CLOSE_TIMEOUT_MS: u64 = 1_000;
 
 /// A connection whose handshake is complete.
-pub struct TlsStream<E, S> {
-    env: E,
+pub struct TlsStream<S> {
+    env: Env,
     inner: Rc<S>,
     session: RefCell<TlsSession>,
     /// Stays set if a send has failed or was abandoned, because no record can follow a partial one.
@@ -150,8 +150,8 @@ impl TlsSession {
     }
 }
 
-impl<E: Env, S: StreamSocket> TlsStream<E, S> {
-    pub(crate) fn from_parts(env: &E, inner: S, session: TlsSession) -> Self {
+impl<S: StreamSocket> TlsStream<S> {
+    pub(crate) fn from_parts(env: &Env, inner: S, session: TlsSession) -> Self {
         Self {
             env: env.clone(),
             inner: Rc::new(inner),
@@ -189,7 +189,7 @@ impl<E: Env, S: StreamSocket> TlsStream<E, S> {
 }
 
 /// Frames have sizes, so a peer that closes without `close_notify` cannot truncate one unnoticed, and that is an ordinary end.
-impl<E: Env, S: StreamSocket> StreamSocket for TlsStream<E, S> {
+impl<S: StreamSocket> StreamSocket for TlsStream<S> {
     type Received = BytesMut;
 
     fn peer_addr(&self) -> Option<SocketAddr> {

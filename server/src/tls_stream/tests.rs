@@ -1,16 +1,17 @@
 //! TLS streams on the simulated network.
 
 use futures_lite::future::zip;
-use millrace_engine::io::network::{ListenSocket, Network};
-use millrace_engine::io::sim::{Sim, SimEnv, SimStream};
+use millrace_io::Env;
+use millrace_io::EnvStream;
+use millrace_io::sim::Sim;
 
 use super::*;
 use crate::limits::HANDSHAKE_MEMORY_BYTES;
 use crate::tls::test_certificates::Authority;
 
-type Stream = TlsStream<SimEnv, SimStream>;
+type Stream = TlsStream<EnvStream>;
 
-async fn sockets(env: &SimEnv) -> (SimStream, SimStream) {
+async fn sockets(env: &Env) -> (EnvStream, EnvStream) {
     let listener = env.listen("127.0.0.1:0".parse().unwrap(), 1).await.unwrap();
     let (client, server) =
         zip(env.connect(listener.local_addr().unwrap()), listener.accept()).await;
@@ -18,8 +19,8 @@ async fn sockets(env: &SimEnv) -> (SimStream, SimStream) {
 }
 
 async fn accept(
-    env: &SimEnv,
-    socket: SimStream,
+    env: &Env,
+    socket: EnvStream,
     authority: &Authority,
 ) -> Result<Stream, HandshakeError> {
     let stores = authority.settings(Some(&authority.issue("localhost", &[])), &[]).load().unwrap();
@@ -27,7 +28,7 @@ async fn accept(
         .await
 }
 
-async fn streams(env: &SimEnv, version: &str) -> (Stream, Stream) {
+async fn streams(env: &Env, version: &str) -> (Stream, Stream) {
     let (authority, (client, server)) = (Authority::new("ca"), sockets(env).await);
     let stores = authority.settings(None, &[("ssl.enabled.protocols", version)]).load().unwrap();
     let client = TlsStream::connect(env, client, stores.client_config().unwrap(), "localhost");
@@ -35,18 +36,18 @@ async fn streams(env: &SimEnv, version: &str) -> (Stream, Stream) {
     (client.unwrap(), server.unwrap())
 }
 
-fn simulate<F: Future<Output = ()> + 'static>(seed: u64, test: impl FnOnce(SimEnv) -> F) {
+fn simulate<F: Future<Output = ()> + 'static>(seed: u64, test: impl FnOnce(Env) -> F) {
     let sim = Sim::new(seed);
     sim.run(test(sim.env(0))).unwrap();
 }
 
 /// A size between 1 byte and 512 KiB, more often a small one.
-fn random_size(env: &SimEnv) -> usize {
+fn random_size(env: &Env) -> usize {
     1 + (env.random() % (1 << (env.random() % 20))) as usize
 }
 
 /// Sends `data` in random parts, and expects it in random pieces without anything after it.
-async fn transfer(env: &SimEnv, from: &Stream, to: &Stream, data: &Bytes) {
+async fn transfer(env: &Env, from: &Stream, to: &Stream, data: &Bytes) {
     let send = async {
         let mut rest = data.clone();
         while !rest.is_empty() {

@@ -5,7 +5,6 @@ use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 use std::time::Duration;
 
-use crate::broker::{Broker, pause};
 use bytes::Bytes;
 use millrace::deprecated::{self, Place};
 use millrace::limits::{ADMIN_CONNECTIONS_MAX, ADMIN_HEADER_BYTES_MAX, SLOW_REQUESTS_PER_SECOND};
@@ -19,9 +18,11 @@ use millrace::protocol::messages::join_group::{JoinGroupRequest, JoinGroupReques
 use millrace::protocol::messages::produce::{
     ProduceRequest, ProduceRequestPartition, ProduceRequestTopic,
 };
-use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
-use millrace_engine::types::Uuid;
+use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
+use millrace_formats::types::Uuid;
 use serde_json::Value;
+
+use crate::broker::{Broker, pause};
 
 #[derive(Debug)]
 struct HttpResponse {

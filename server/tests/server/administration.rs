@@ -1,7 +1,6 @@
 //! Tests every version of the administration APIs against a broker process. The expected responses are those of Apache
 //! Kafka 4.3.1, except for the differences listed in `docs/concepts/differences.md`.
 
-use crate::broker::{Broker, Client, pause};
 use millrace::protocol::messages::alter_client_quotas::AlterClientQuotasRequestEntry;
 use millrace::protocol::messages::alter_configs::{
     AlterConfigsRequestConfig, AlterConfigsRequestResource,
@@ -47,7 +46,9 @@ use millrace::protocol::messages::{
     ListPartitionReassignmentsRequest, ListTransactionsRequest, RenewDelegationTokenRequest,
     UnregisterBrokerRequest, UpdateFeaturesRequest,
 };
-use millrace_engine::types::TopicId;
+use millrace_formats::types::TopicId;
+
+use crate::broker::{Broker, Client, pause};
 
 fn start(name: &str) -> (Broker, Client) {
     let broker = Broker::start(name, &["millrace.shards=2"]);

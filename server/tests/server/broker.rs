@@ -11,7 +11,7 @@ use bytes::Bytes;
 use millrace::protocol::frame::request_frame;
 use millrace::protocol::header::get_response_header;
 use millrace::protocol::messages::Request;
-use millrace_engine::codec::{Message, Reader};
+use millrace_formats::codec::{Message, Reader};
 use rustix::process::{Pid, Signal, kill_process};
 
 const TIMEOUT: Duration = Duration::from_secs(20);

@@ -25,7 +25,7 @@ use millrace::config::describe::describe_broker;
 use millrace::config::{
     self, BrokerConfig, ConfigErrors, HostEnvironment, Level, LoadedConfig, document, dynamic,
 };
-use millrace_engine::topic_config::{CleanupPolicy, TopicCompression};
+use millrace_metadata::topic_config::{CleanupPolicy, TopicCompression};
 use proptest::prelude::*;
 
 fn environment() -> HostEnvironment {
@@ -459,9 +459,9 @@ fn settings_are_converted_to_types() {
 
 #[test]
 fn definitions_match_kafkas_except_for_listed_differences() {
-    let kafka = include_str!("../../src/config/kafka-4.3.1.tsv");
+    let kafka = include_str!("../../config/src/kafka-4.3.1.tsv");
     let mut seen = Vec::new();
-    let added = include_str!("../../src/config/kafka-4.4.0.tsv");
+    let added = include_str!("../../config/src/kafka-4.4.0.tsv");
     for line in kafka.lines().chain(added.lines()).filter(|line| !line.starts_with('#')) {
         let fields: Vec<&str> = line.split('\t').collect();
         let &[name, config_type, default, validator, internal, update_mode] = &fields[..] else {

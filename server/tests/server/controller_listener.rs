@@ -9,7 +9,7 @@ use millrace::protocol::messages::alter_configs::{
 };
 use millrace::protocol::messages::create_acls::CreateAclsRequestCreation;
 use millrace::protocol::messages::{self as m, Request};
-use millrace_engine::codec::{Message, Reader, Wire};
+use millrace_formats::codec::{Message, Reader, Wire};
 
 use crate::broker::{Broker, Client, unused_port, wait_until};
 use crate::controllers::create_topic;

@@ -14,7 +14,7 @@ use millrace::protocol::messages::{
     FetchRequest, FetchResponse, FindCoordinatorRequest, MetadataRequest, ProduceRequest,
     ShareFetchRequest, ShareGroupHeartbeatRequest,
 };
-use millrace_engine::types::Uuid;
+use millrace_formats::types::Uuid;
 
 use crate::admin::{metric, records};
 use crate::broker::{Broker, Client, pause, unused_port, wait_until};

@@ -1,6 +1,5 @@
 //! Tests every version of the group APIs against a broker process. The expected responses are those of Apache Kafka 4.3.1.
 
-use crate::broker::{Broker, Client, pause};
 use bytes::Bytes;
 use millrace::protocol::ErrorCode;
 use millrace::protocol::messages::create_topics::CreateTopicsRequestTopic;
@@ -21,8 +20,10 @@ use millrace::protocol::messages::{
     HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, ListGroupsRequest, OffsetCommitRequest,
     OffsetDeleteRequest, OffsetFetchRequest, SyncGroupRequest,
 };
-use millrace_engine::codec::Str;
-use millrace_engine::types::TopicId;
+use millrace_formats::codec::Str;
+use millrace_formats::types::TopicId;
+
+use crate::broker::{Broker, Client, pause};
 
 const TOPIC: &str = "orders";
 const UNKNOWN_ID: TopicId = TopicId::from_bytes([5; 16]);

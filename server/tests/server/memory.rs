@@ -4,7 +4,7 @@ use millrace::protocol::messages::join_group::JoinGroupRequestProtocol;
 use millrace::protocol::messages::{
     DescribeGroupsRequest, FindCoordinatorRequest, JoinGroupRequest, ProduceRequest,
 };
-use millrace_engine::record::builder::BatchOptions;
+use millrace_formats::record::builder::BatchOptions;
 use rustix::thread::{CapabilitySet, remove_capability_from_bounding_set};
 
 use crate::broker::{Broker, Client, pause, wait_until};

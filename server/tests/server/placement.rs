@@ -5,7 +5,7 @@ use millrace::protocol::messages::{
     self as m, alter_configs, alter_partition_reassignments as reassignments,
     alter_replica_log_dirs, create_partitions, incremental_alter_configs,
 };
-use millrace_engine::metadata::controller::call::ConfigOp;
+use millrace_metadata::controller::call::ConfigOp;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::broker::{Broker, Client, unused_port, wait_until};

@@ -1,7 +1,6 @@
 //! Tests a broker process with clients that violate the protocol. Such a client receives Kafka's error, or the broker
 //! closes the connection and logs the reason. Other clients are not affected.
 
-use crate::broker::{Broker, pause};
 use bytes::Bytes;
 use millrace::protocol::messages::create_topics::{CreateTopicsRequest, CreateTopicsRequestTopic};
 use millrace::protocol::messages::fetch::{FetchRequest, FetchRequestPartition, FetchRequestTopic};
@@ -13,9 +12,11 @@ use millrace::protocol::messages::{
     ApiVersionsRequest, DeleteTopicsRequest, InitProducerIdRequest,
 };
 use millrace::protocol::{ApiKey, ErrorCode};
-use millrace_engine::codec::{Message, Reader, Records, Writer};
-use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
-use millrace_engine::types::Uuid;
+use millrace_formats::codec::{Message, Reader, Records, Writer};
+use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
+use millrace_formats::types::Uuid;
+
+use crate::broker::{Broker, pause};
 
 fn api_versions() -> ApiVersionsRequest {
     ApiVersionsRequest {

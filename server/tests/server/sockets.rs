@@ -9,14 +9,15 @@ use std::net::Shutdown;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::broker::{Broker, Client, pause};
 use bytes::Bytes;
 use millrace::for_each_request;
 use millrace::protocol::ApiKey;
 use millrace::protocol::frame::request_frame;
 use millrace::protocol::header::get_response_header;
 use millrace::protocol::messages::{ApiVersionsRequest, MetadataRequest, Request};
-use millrace_engine::codec::{Message, Reader, Sampler};
+use millrace_formats::codec::{Message, Reader, Sampler};
+
+use crate::broker::{Broker, Client, pause};
 
 const CLIENTS: u64 = 8;
 /// The most requests in a stream.

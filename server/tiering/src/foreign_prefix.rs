@@ -1,8 +1,8 @@
 //! Recognizes the prefix of another Kafka cluster. It has no owner object, but only the cluster that has moved from Kafka knows its topics
 //! and its uploads.
 
-use millrace_engine::metadata::support::is_tiered;
-use millrace_engine::types::TopicPartition;
+use millrace_formats::types::TopicPartition;
+use millrace_metadata::support::is_tiered;
 use millrace_store::format::{ObjectKeys, SegmentName};
 
 use crate::holder::{self, Holder};

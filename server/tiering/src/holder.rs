@@ -4,13 +4,13 @@
 //! random token on its disk and in the store, and replaces it regularly. A copy of its disk has an outdated one. Copies that pass
 //! both tests are left to `rivals`.
 //!
-//! [`MetadataImage::recovery`]: millrace_engine::metadata::MetadataImage::recovery
+//! [`MetadataImage::recovery`]: millrace_metadata::MetadataImage::recovery
 
 use std::cell::{Cell, RefCell};
 use std::{fmt, io};
 
-use millrace_engine::metadata::support::is_tiered;
-use millrace_engine::types::{Nanos, TimestampMs};
+use millrace_formats::types::{Nanos, TimestampMs};
+use millrace_metadata::support::is_tiered;
 use millrace_store::{Condition, ErrorKind, Store, StoreError};
 use serde::{Deserialize, Serialize};
 

@@ -6,13 +6,13 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_engine::metadata::MetadataImage;
+use millrace_base::typed_call::TypedCall;
 use millrace_engine::shard::call::{Call, Reply};
-use millrace_engine::topic_config::TopicConfig;
-use millrace_engine::typed_call::TypedCall;
-use millrace_engine::types::{
+use millrace_formats::types::{
     LeaderEpoch, Nanos, NodeId, Offset, ShardId, TimestampMs, TopicPartition, Uuid,
 };
+use millrace_metadata::MetadataImage;
+use millrace_metadata::topic_config::TopicConfig;
 
 use crate::TieringError;
 use crate::settings::TieringSettings;

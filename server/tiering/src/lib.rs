@@ -33,13 +33,12 @@ mod wrong_place;
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use millrace_engine::types::TopicPartition;
-use millrace_store::format::ObjectKeys;
-use millrace_store::{Store, StoreConfig, StoreError};
-
 use catalog::{Catalog, RemoteSegment};
 pub use error::TieringError;
 pub use host::Host;
+use millrace_formats::types::TopicPartition;
+use millrace_store::format::ObjectKeys;
+use millrace_store::{Store, StoreConfig, StoreError};
 use stats::TieringStats;
 
 /// The tiered storage of one broker.

@@ -1,7 +1,7 @@
 //! This broker's replica of a tiered partition.
 
 use millrace_engine::shard::tiering::{DescribeLog, TieredLog, TieredLogError};
-use millrace_engine::types::{Offset, TopicPartition};
+use millrace_formats::types::{Offset, TopicPartition};
 
 use crate::Host;
 use crate::catalog::History;

@@ -7,8 +7,8 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use millrace_engine::inject_fault;
-use millrace_engine::types::Nanos;
+use millrace_base::inject_fault;
+use millrace_formats::types::Nanos;
 use millrace_store::{Condition, ErrorKind, Store, StoreError, Version};
 use serde::{Deserialize, Serialize};
 

@@ -3,11 +3,11 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use millrace_engine::metadata::image::Provenance;
-use millrace_engine::metadata::record;
 use millrace_engine::shard::call::Reply;
 use millrace_engine::shard::tiering::{TieredLogError, TieringReply};
-use millrace_engine::types::{TopicPartition, Uuid};
+use millrace_formats::types::{TopicPartition, Uuid};
+use millrace_metadata::image::Provenance;
+use millrace_metadata::record;
 
 use super::*;
 use crate::holder::{Claim, TOKEN_FILE, tokens_of_copy};

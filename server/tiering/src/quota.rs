@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use millrace_engine::types::Nanos;
+use millrace_formats::types::Nanos;
 
 /// Unused time counts for this long, so that late timers do not lower the rate.
 const CREDIT_NS: u64 = 20_000_000;

@@ -7,8 +7,8 @@
 
 use std::cell::Cell;
 
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::types::{Nanos, NodeId};
+use millrace_formats::types::{Nanos, NodeId};
+use millrace_metadata::MetadataImage;
 use millrace_store::StoreError;
 
 use crate::holder::{Holder, read_lines, write_lines};

@@ -1,6 +1,6 @@
 //! The settings of tiered storage on one broker, except those of the store.
 
-use millrace_engine::metadata::controller::internal_topics::InternalTopicConfig;
+use millrace_metadata::controller::internal_topics::InternalTopicConfig;
 
 /// The settings at some time. Those marked as dynamic change while the broker runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use millrace_engine::types::Nanos;
+use millrace_formats::types::Nanos;
 
 use crate::signal::Signal;
 use crate::{Host, TieringError};

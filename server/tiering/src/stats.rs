@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use millrace_engine::types::{Offset, TopicPartition};
+use millrace_formats::types::{Offset, TopicPartition};
 
 /// `health` warns when the list of remote segments takes this part of its memory.
 const CATALOG_WARNING_PERCENT: u64 = 75;
@@ -163,7 +163,7 @@ pub struct PartitionStats {
 
 #[cfg(test)]
 mod tests {
-    use millrace_engine::types::TopicId;
+    use millrace_formats::types::TopicId;
 
     use super::*;
 

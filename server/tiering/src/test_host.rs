@@ -13,18 +13,18 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use bytes::Bytes;
 use futures_lite::future::{ready, yield_now};
-use millrace_engine::io::Env;
-use millrace_engine::io::sim::{Sim, SimEnv};
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::controller::topic_name::REMOTE_LOG_METADATA;
-use millrace_engine::metadata::image_builder::ImageBuilder;
-use millrace_engine::metadata::record::{self, MetadataRecord};
-use millrace_engine::record::batch::{BatchHeader, stamp_leader};
 use millrace_engine::shard::call::{Call, Reply};
-use millrace_engine::topic_config::TopicConfig;
-use millrace_engine::types::{
+use millrace_formats::record::batch::{BatchHeader, stamp_leader};
+use millrace_formats::types::{
     Nanos, NodeId, Offset, ShardId, TimestampMs, TopicId, TopicPartition,
 };
+use millrace_io::Env;
+use millrace_io::sim::Sim;
+use millrace_metadata::MetadataImage;
+use millrace_metadata::controller::topic_name::REMOTE_LOG_METADATA;
+use millrace_metadata::image_builder::ImageBuilder;
+use millrace_metadata::record::{self, MetadataRecord};
+use millrace_metadata::topic_config::TopicConfig;
 use millrace_store::{
     Condition, ErrorKind, Listed, Object, Pending, Store, StoreConfig, StoreError, Upload, Version,
 };
@@ -39,7 +39,7 @@ type CallHandler = Box<dyn FnMut(Call) -> Reply>;
 
 pub(crate) struct TestHost {
     sim: Rc<Sim>,
-    env: SimEnv,
+    env: Env,
     pub image: RefCell<Arc<MetadataImage>>,
     on_call: RefCell<Option<CallHandler>>,
     pub settings: Cell<TieringSettings>,

@@ -8,10 +8,10 @@ use millrace_engine::log::segment::SealedSegment;
 use millrace_engine::partition::epochs::{EpochStart, LeaderEpochs};
 use millrace_engine::partition::offsets::LogOffsets;
 use millrace_engine::partition::producers::ProducerSnapshotEntry;
-use millrace_engine::record::builder::{BatchOptions, single_record};
 use millrace_engine::shard::tiering::{LogVersion, TieredLog};
-use millrace_engine::topic_config::TopicConfig;
-use millrace_engine::types::{LeaderEpoch, Offset, TopicPartition, Uuid};
+use millrace_formats::record::builder::{BatchOptions, single_record};
+use millrace_formats::types::{LeaderEpoch, Offset, TopicPartition, Uuid};
+use millrace_metadata::topic_config::TopicConfig;
 
 use crate::catalog::{RemoteSegment, SegmentState};
 

@@ -1,11 +1,11 @@
 //! Recognizes a bucket or prefix that is not the one to which this cluster has uploaded, as after a typing error.
 
-use millrace_engine::inject_fault;
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::controller::topic_name::REMOTE_LOG_METADATA;
-use millrace_engine::metadata::support::is_tiered;
-use millrace_engine::metadata::topics::TopicImage;
-use millrace_engine::types::{Nanos, Offset, TopicPartition};
+use millrace_base::inject_fault;
+use millrace_formats::types::{Nanos, Offset, TopicPartition};
+use millrace_metadata::MetadataImage;
+use millrace_metadata::controller::topic_name::REMOTE_LOG_METADATA;
+use millrace_metadata::support::is_tiered;
+use millrace_metadata::topics::TopicImage;
 use millrace_store::ErrorKind;
 
 use crate::catalog::Segments;

@@ -4,17 +4,17 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use millrace::sasl::oauth::endpoint::Endpoint;
-use millrace::sasl::oauth::key_source::{KeySettings, KeySource};
-use millrace::sasl::oauth::keys::KeySet;
-use millrace::sasl::oauth::server::TokenVerifier;
-use millrace::sasl::oauth::token::{TokenRules, signed_claims};
-use millrace::sasl::plain::PlainUsers;
-use millrace::sasl::scram::ScramHash;
-use millrace::sasl::scram::server::ScramVerifier;
-use millrace::sasl::server::{ServerContext, Step, Verifier};
-use millrace::tls::PrincipalRules;
-use millrace_engine::metadata::access::ScramCredentials;
+use millrace_metadata::access::ScramCredentials;
+use millrace_security::sasl::oauth::endpoint::Endpoint;
+use millrace_security::sasl::oauth::key_source::{KeySettings, KeySource};
+use millrace_security::sasl::oauth::keys::KeySet;
+use millrace_security::sasl::oauth::server::TokenVerifier;
+use millrace_security::sasl::oauth::token::{TokenRules, signed_claims};
+use millrace_security::sasl::plain::PlainUsers;
+use millrace_security::sasl::scram::ScramHash;
+use millrace_security::sasl::scram::server::ScramVerifier;
+use millrace_security::sasl::server::{ServerContext, Step, Verifier};
+use millrace_security::tls::PrincipalRules;
 
 use crate::{Target, split_flags};
 

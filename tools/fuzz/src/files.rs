@@ -2,12 +2,11 @@
 //! checkpoint files, and the records of the metadata log and of consumer groups.
 
 use bytes::Bytes;
-use millrace_engine::codec::{Message, Sampler};
-use millrace_engine::compaction::transactions::AbortedTransaction;
-use millrace_engine::group::record::{
+use millrace_base::limits::BLOCK_BYTES;
+use millrace_coordinators::group::record::{
     GroupMetadataValue, StoredOffset, decode, group_record, offset_record,
 };
-use millrace_engine::limits::BLOCK_BYTES;
+use millrace_engine::compaction::transactions::AbortedTransaction;
 use millrace_engine::log::clean_shutdown::{format_clean_shutdown, parse_clean_shutdown};
 use millrace_engine::log::file_names::{LogFileName, PartitionDirectoryName};
 use millrace_engine::log::index::{OffsetIndex, SealedIndex, TimeIndex};
@@ -18,24 +17,25 @@ use millrace_engine::log::offset_checkpoint::{
 use millrace_engine::log::partition_metadata::PartitionMetadata;
 use millrace_engine::log::scan::{CorruptionProbe, ScanRules, SegmentScanner};
 use millrace_engine::log::text_file::{verify_checksum, with_checksum};
-use millrace_engine::metadata::loader::MetadataLoader;
-use millrace_engine::metadata::quorum_state::QuorumState;
-use millrace_engine::metadata::record::MetadataRecord;
-use millrace_engine::metadata::snapshot::SnapshotId;
-use millrace_engine::metadata::{bootstrap, snapshot};
 use millrace_engine::partition::epochs::LeaderEpochs;
 use millrace_engine::partition::producer_snapshot;
 use millrace_engine::partition::producers::ProducerSnapshotEntry;
-use millrace_engine::record::batch::{BatchHeader, stamp_leader};
-use millrace_engine::record::builder::BatchOptions;
-use millrace_engine::record::layout::HEADER_BYTES;
-use millrace_engine::types::Uuid;
 use millrace_engine::wal::format::{
     ENTRY_MAGIC, EntryHeader, EntryItem, FORMAT_VERSION, SUPERBLOCK_MAGIC, Superblock,
     archive_bytes, entry_archive, payload_offset, write_entry_header, write_superblock,
 };
 use millrace_engine::wal::journal::ConvertedJournal;
 use millrace_engine::wal::replay;
+use millrace_formats::codec::{Message, Sampler};
+use millrace_formats::record::batch::{BatchHeader, stamp_leader};
+use millrace_formats::record::builder::BatchOptions;
+use millrace_formats::record::layout::HEADER_BYTES;
+use millrace_formats::types::Uuid;
+use millrace_metadata::loader::MetadataLoader;
+use millrace_metadata::quorum_state::QuorumState;
+use millrace_metadata::record::MetadataRecord;
+use millrace_metadata::snapshot::SnapshotId;
+use millrace_metadata::{bootstrap, snapshot};
 
 use crate::records::{sample_batches, with_valid_checksum};
 use crate::{Target, split_flags};
@@ -484,8 +484,11 @@ fn fuzz_groups(input: &[u8]) {
     let value = (!value.is_empty()).then_some(&value);
     drop(decode(Some(&key), value));
     // The key of a transactional id is a prefix of that of an offset in its oldest version.
-    drop(millrace_engine::share::coordinator::record::decode(Some(&key), value.map(|it| &it[..])));
-    drop(millrace_engine::transaction::record::decode(&key, value.map(|value| &value[..])));
+    drop(millrace_coordinators::share::coordinator::record::decode(
+        Some(&key),
+        value.map(|it| &it[..]),
+    ));
+    drop(millrace_coordinators::transaction::record::decode(&key, value.map(|value| &value[..])));
 }
 
 fn group_seeds() -> Vec<Vec<u8>> {

@@ -1,6 +1,6 @@
 //! Random mutations of valid inputs, for runs without coverage guidance.
 
-use millrace_engine::codec::Sampler;
+use millrace_formats::codec::Sampler;
 
 /// Values at which lengths, counts and offsets are likely to break.
 const BOUNDARY_VALUES: [u64; 12] = [

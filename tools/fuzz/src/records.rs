@@ -1,20 +1,20 @@
 //! Targets for record batches of the formats 0 to 2, and for the four compression codecs.
 
 use bytes::Bytes;
-use millrace_engine::limits::DECOMPRESSED_BYTES_MAX;
+use millrace_base::limits::DECOMPRESSED_BYTES_MAX;
 use millrace_engine::partition::append::produce_rules;
-use millrace_engine::record::batch::{BatchHeader, TimestampType, checksum};
-use millrace_engine::record::batches::RecordBatches;
-use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
-use millrace_engine::record::compression::{
+use millrace_formats::record::batch::{BatchHeader, TimestampType, checksum};
+use millrace_formats::record::batches::RecordBatches;
+use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
+use millrace_formats::record::compression::{
     CompressionType, DecompressError, compress, decompress,
 };
-use millrace_engine::record::convert::{Compression, convert_produce};
-use millrace_engine::record::layout::HEADER_BYTES;
-use millrace_engine::record::recompress::recompress;
-use millrace_engine::record::records::{Records, decompress_records};
-use millrace_engine::record::validate::{BatchValidationError, ProduceRules, validate_produce};
-use millrace_engine::topic_config::{CleanupPolicy, TopicConfig};
+use millrace_formats::record::convert::{Compression, convert_produce};
+use millrace_formats::record::layout::HEADER_BYTES;
+use millrace_formats::record::recompress::recompress;
+use millrace_formats::record::records::{Records, decompress_records};
+use millrace_formats::record::validate::{BatchValidationError, ProduceRules, validate_produce};
+use millrace_metadata::topic_config::{CleanupPolicy, TopicConfig};
 
 use crate::{Target, split_flags};
 

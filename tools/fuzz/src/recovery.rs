@@ -5,17 +5,17 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_engine::io::Env;
-use millrace_engine::io::sim::{Sim, SimEnv};
 use millrace_engine::log::offset_checkpoint::LogOffsets;
 use millrace_engine::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
 use millrace_engine::partition::RecoveredLog;
 use millrace_engine::shard::event::{Event, Job, Open, StorageError, Truncation};
 use millrace_engine::storage::Storage;
 use millrace_engine::storage::StorageSettings;
-use millrace_engine::topic_config::TopicConfig;
-use millrace_engine::types::{LogId, Offset, TopicPartition, Uuid};
 use millrace_engine::wal::replay::RedoRecord;
+use millrace_formats::types::{LogId, Offset, TopicPartition, Uuid};
+use millrace_io::Env;
+use millrace_io::sim::Sim;
+use millrace_metadata::topic_config::TopicConfig;
 
 use crate::files::{sample_log, with_valid_checksums};
 use crate::{Target, split_flags};
@@ -72,7 +72,7 @@ fn log_end_offset(recovered: &RecoveredLog) -> Offset {
 
 /// `recovery_points` are those that the broker wrote when the partition was open before.
 async fn open(
-    env: &SimEnv,
+    env: &Env,
     was_clean: bool,
     redo: Vec<RedoRecord>,
     recovery_points: LogOffsets,

@@ -1,11 +1,11 @@
 //! Targets for what tiered storage reads from the object store, from `__remote_log_metadata` and from its snapshots.
 
 use bytes::Bytes;
-use millrace_engine::codec::{Message, Sampler};
 use millrace_engine::partition::epochs::{EpochStart, LeaderEpochs};
-use millrace_engine::record::batch::BatchHeader;
-use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
-use millrace_engine::types::{Offset, TopicPartition, Uuid};
+use millrace_formats::codec::{Message, Sampler};
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
+use millrace_formats::types::{Offset, TopicPartition, Uuid};
 use millrace_store::format::{
     ChunkIndex, Indexes, Manifest, SegmentName, SegmentSummary, StoredManifest, compress_chunk,
 };

@@ -4,11 +4,11 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use millrace::for_each_request;
 use millrace::net::session::{NextStep, Session};
-use millrace::protocol::frame::{SIZE_BYTES, frame_size, request_frame};
-use millrace::protocol::header::get_response_header;
-use millrace::protocol::messages::Request;
-use millrace::protocol::{ApiKey, RequestHeader};
-use millrace_engine::codec::{EncodeError, Message, Reader, Sampler};
+use millrace_formats::codec::{EncodeError, Message, Reader, Sampler};
+use millrace_protocol::frame::{SIZE_BYTES, frame_size, request_frame};
+use millrace_protocol::header::get_response_header;
+use millrace_protocol::messages::Request;
+use millrace_protocol::{ApiKey, RequestHeader};
 
 use crate::{Target, split_flags};
 

@@ -181,7 +181,7 @@ class Programs:
         feature = chosen.get("--features")
         expect(feature is None or feature in known[package], f"{package} has no feature {feature}")
         if own[0] == "run":
-            if feature == "simulate":
+            if package == "millrace-simulator":
                 # Only `tools/test` builds it.
                 if builds.SIMULATOR.exists():
                     run([builds.SIMULATOR, *passed, "--help"])

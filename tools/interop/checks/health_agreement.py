@@ -31,7 +31,7 @@ def manual(_context: Context) -> None:
     alerts = set(re.findall(r"- alert: (\w+)", (FILES / "alerts.yml").read_text()))
     listed = set(re.findall(r"`((?:Millrace|Kafka)\w+)`", (ROOT / "docs/operate/monitoring.md").read_text()))
     expect(alerts == listed, f"the table in docs/operate/monitoring.md lacks {alerts - listed}, and has the unknown {listed - alerts}")
-    code = "".join(file.read_text() for crate in ("tools/admin", "server/console") for file in (ROOT / crate).glob("src/health/*.rs"))
+    code = "".join(file.read_text() for crate in ("server/admin", "server/console") for file in (ROOT / crate).glob("src/health/*.rs"))
     unknown = [text for text in table() if text not in code]
     expect(not unknown, f"no check has the findings {unknown}")
 

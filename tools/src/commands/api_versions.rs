@@ -5,10 +5,10 @@ use std::io::Write;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use millrace::protocol::ApiKey;
 use millrace_client::blocking_client::ApiVersions;
 use millrace_client::metadata::TopicSelection;
-use millrace_engine::text::escape::escape;
+use millrace_formats::text::escape::escape;
+use millrace_protocol::ApiKey;
 use serde_json::json;
 
 use super::connection::ConnectionArgs;

@@ -5,14 +5,14 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{ArgGroup, Args, Subcommand};
-use millrace::protocol::ApiKey;
-use millrace::protocol::messages::describe_cluster::DescribeClusterResponseBroker;
-use millrace::protocol::messages::{DescribeClusterRequest, UnregisterBrokerRequest};
 use millrace_admin::admin::Admin;
 use millrace_admin::fan_out::require_version;
 use millrace_client::metadata::TopicSelection;
 use millrace_client::request_error::{RequestError, check_error_code};
-use millrace_engine::types::NodeId;
+use millrace_formats::types::NodeId;
+use millrace_protocol::ApiKey;
+use millrace_protocol::messages::describe_cluster::DescribeClusterResponseBroker;
+use millrace_protocol::messages::{DescribeClusterRequest, UnregisterBrokerRequest};
 use serde_json::json;
 
 use super::connection::AdminArgs;

@@ -6,16 +6,16 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
-use millrace::protocol::ErrorCode;
-use millrace::protocol::messages::delete_records::{
-    DeleteRecordsRequest, DeleteRecordsRequestPartition, DeleteRecordsRequestTopic,
-};
 use millrace_admin::fan_out::{Outcomes, ask_leaders, broker_timeout_ms, find_leaders};
 use millrace_client::cluster::Cluster;
 use millrace_client::offsets::Offsets;
 use millrace_client::partition::{NamedPartition, by_topic};
 use millrace_client::request_error::check_error_code;
-use millrace_engine::text::escape::escape;
+use millrace_formats::text::escape::escape;
+use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::delete_records::{
+    DeleteRecordsRequest, DeleteRecordsRequestPartition, DeleteRecordsRequestTopic,
+};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::json;

@@ -2,12 +2,12 @@
 
 use std::io::{self, Write};
 
-use millrace::protocol::ErrorCode;
 use millrace_admin::error::AdminError;
 use millrace_admin::reassignment::planner::Refusal;
 use millrace_client::properties::SettingError;
 use millrace_client::request_error::RequestError;
-use millrace_engine::text::escape::escape;
+use millrace_formats::text::escape::escape;
+use millrace_protocol::ErrorCode;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CommandError {

@@ -4,15 +4,15 @@ use std::ops::RangeInclusive;
 use std::process::ExitCode;
 
 use clap::Args;
-use millrace::protocol::ApiKey;
-use millrace::protocol::messages::list_offsets::{
-    ListOffsetsRequest, ListOffsetsRequestPartition, ListOffsetsRequestTopic,
-};
 use millrace_admin::fan_out::{Outcomes, ask_leaders, broker_timeout_ms, require_version};
 use millrace_client::cluster::Cluster;
 use millrace_client::metadata::TopicSelection;
 use millrace_client::partition::{NamedPartition, by_topic};
 use millrace_client::request_error::check_error_code;
+use millrace_protocol::ApiKey;
+use millrace_protocol::messages::list_offsets::{
+    ListOffsetsRequest, ListOffsetsRequestPartition, ListOffsetsRequestTopic,
+};
 use serde_json::json;
 
 use super::connection::{ConnectionArgs, REQUEST_TIMEOUT};

@@ -5,12 +5,12 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use clap::Args;
-use millrace::protocol::messages::list_groups::{ListGroupsRequest, ListGroupsResponseGroup};
 use millrace_admin::fan_out::ask_each_broker;
 use millrace_admin::health::groups::is_consumer_group;
 use millrace_client::cluster::Cluster;
 use millrace_client::request_error::{RequestError, check_error_code};
-use millrace_engine::text::escape::escape;
+use millrace_formats::text::escape::escape;
+use millrace_protocol::messages::list_groups::{ListGroupsRequest, ListGroupsResponseGroup};
 use serde_json::json;
 
 use super::connection::ConnectionArgs;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Read};
 use std::path::Path;
 
-use millrace::sasl::Secret;
-use millrace::user_file::{self, FileFormat, UserFileError};
+use millrace_formats::user_file::{self, FileFormat, UserFileError};
+use millrace_security::sasl::Secret;
 
 const STANDARD_INPUT: &str = "-";
 const MEBIBYTES_MAX: u64 = 1;

@@ -1,6 +1,6 @@
 //! Lists, numbers and ids with the spellings that Kafka's tools inherit from Java.
 
-use millrace_engine::types::{Uuid, UuidError};
+use millrace_formats::types::{Uuid, UuidError};
 
 /// Like Java's `split`, ignores separators at the end.
 pub(super) fn split(list: &str, separator: char) -> impl Iterator<Item = &str> {

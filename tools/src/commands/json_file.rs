@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use millrace::user_file::{self, FileFormat};
+use millrace_formats::user_file::{self, FileFormat};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Deserializer, Value};
 

@@ -7,10 +7,10 @@ use std::time::Duration;
 use std::{env, fs};
 
 use clap::{ArgGroup, Args};
-use millrace::sasl::oauth::endpoint::{TIMEOUT_MS, direct_agent};
-use millrace::tls::TlsSettings;
 use millrace_client::clock::{now, sleep};
-use millrace_engine::text::escape::escape;
+use millrace_formats::text::escape::escape;
+use millrace_security::sasl::oauth::endpoint::{TIMEOUT_MS, direct_agent};
+use millrace_security::tls::TlsSettings;
 use serde_json::Value;
 
 use super::error::{CommandError, invalid, print_warning};

@@ -5,13 +5,13 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use clap::Args;
-use millrace::protocol::ErrorCode;
 use millrace_admin::broker_dirs::{self, BrokerDir};
 use millrace_admin::text::join;
 use millrace_client::error_code;
 use millrace_client::metadata::TopicSelection;
-use millrace_engine::text::escape::escape_utf16;
-use millrace_engine::types::NodeId;
+use millrace_formats::text::escape::escape_utf16;
+use millrace_formats::types::NodeId;
+use millrace_protocol::ErrorCode;
 use serde_json::{Value, json};
 
 use super::connection::ConnectionArgs;

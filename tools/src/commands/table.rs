@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use millrace_engine::text::escape::escape;
+use millrace_formats::text::escape::escape;
 
 /// Marks a value that does not exist.
 pub(super) const MISSING: &str = "-";

@@ -15,8 +15,8 @@ use millrace_engine::log::text_file::{verify_checksum, with_checksum};
 use millrace_engine::storage::write::checkpoint_files::{
     CLEAN_SHUTDOWN_RECOVERY_POINTS, format_checkpoint,
 };
-use millrace_engine::types::{LogId, TopicPartition, Uuid};
-use millrace_tools::backup::{Options, Summary, backup, check, restore};
+use millrace_formats::types::{LogId, TopicPartition, Uuid};
+use millrace_offline::backup::{Options, Summary, backup, check, restore};
 
 use crate::test_log_dir::{SEGMENT_RECORDS, TOPIC_ID, TestLogDir, segment, segment_file_name};
 

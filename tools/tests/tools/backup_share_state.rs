@@ -3,15 +3,15 @@
 use std::fs;
 use std::path::Path;
 
+use millrace_coordinators::coordinator::{CoordinatorRecord, to_batch};
+use millrace_coordinators::share::coordinator::record::{StateValue, snapshot, tombstone};
+use millrace_coordinators::share::state::ShareKey;
 use millrace_engine::boot::METADATA_DIR;
-use millrace_engine::coordinator::{CoordinatorRecord, to_batch};
 use millrace_engine::log::file_names::FileKind;
 use millrace_engine::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
-use millrace_engine::record::batch::stamp_leader;
-use millrace_engine::share::coordinator::record::{StateValue, snapshot, tombstone};
-use millrace_engine::share::state::ShareKey;
-use millrace_engine::types::{TopicPartition, Uuid};
-use millrace_tools::backup::backup;
+use millrace_formats::record::batch::stamp_leader;
+use millrace_formats::types::{TopicPartition, Uuid};
+use millrace_offline::backup::backup;
 
 use crate::backup::{Before, VERBOSE};
 use crate::test_log_dir::{TestLogDir, segment_file_name};

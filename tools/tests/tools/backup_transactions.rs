@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use millrace_coordinators::transaction::record::{self, TransactionRecord};
+use millrace_coordinators::transaction::{Transaction, TransactionState};
 use millrace_engine::boot::METADATA_DIR;
 use millrace_engine::log::clean_shutdown::{CLEAN_SHUTDOWN, format_clean_shutdown};
 use millrace_engine::log::file_names::FileKind;
@@ -14,21 +16,19 @@ use millrace_engine::log::partition_metadata::{PARTITION_METADATA, PartitionMeta
 use millrace_engine::log::text_file::{format_header, with_checksum};
 use millrace_engine::partition::producer_snapshot;
 use millrace_engine::partition::producers::ProducerStates;
-use millrace_engine::record::batch::{BatchHeader, stamp_leader};
-use millrace_engine::record::batches::RecordBatch;
-use millrace_engine::record::builder::{BatchOptions, single_record};
-use millrace_engine::record::control::{
-    ControlRecord, EndTransactionMarker, LeaderChange, control_batch, end_transaction_batch,
-};
 use millrace_engine::storage::write::checkpoint_files::{
     CLEAN_SHUTDOWN_RECOVERY_POINTS, format_checkpoint,
 };
-use millrace_engine::transaction::record::{self, TransactionRecord};
-use millrace_engine::transaction::{Transaction, TransactionState};
-use millrace_engine::types::{LogId, TopicPartition, Uuid};
-use millrace_tools::backup::{Options, backup, check, restore};
-use millrace_tools::directory::PartitionFiles;
-use millrace_tools::segment::SegmentReader;
+use millrace_formats::record::batch::{BatchHeader, stamp_leader};
+use millrace_formats::record::batches::RecordBatch;
+use millrace_formats::record::builder::{BatchOptions, single_record};
+use millrace_formats::record::control::{
+    ControlRecord, EndTransactionMarker, LeaderChange, control_batch, end_transaction_batch,
+};
+use millrace_formats::types::{LogId, TopicPartition, Uuid};
+use millrace_offline::backup::{Options, backup, check, restore};
+use millrace_offline::directory::PartitionFiles;
+use millrace_offline::segment::SegmentReader;
 
 use crate::backup::{Before, VERBOSE};
 use crate::test_log_dir::{TestLogDir, segment_file_name};

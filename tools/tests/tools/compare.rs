@@ -6,8 +6,8 @@ use millrace_engine::log::file_names::FileKind;
 use millrace_engine::log::meta_properties::META_PROPERTIES;
 use millrace_engine::log::offset_checkpoint::{HIGH_WATERMARKS, PartitionOffset, format_offsets};
 use millrace_engine::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
-use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
-use millrace_tools::compare::{Summary, compare};
+use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
+use millrace_offline::compare::{Summary, compare};
 
 use crate::test_log_dir::{SEGMENT_RECORDS, TOPIC_ID, TestLogDir, segment_file_name};
 

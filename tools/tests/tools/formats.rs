@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use millrace_engine::limits::{
+use millrace_base::limits::{
     BLOCK_BYTES, IDLE_MS, INDEX_INTERVAL_BYTES_MIN, OUT_OF_LINE_BYTES_MIN, WAL_FILE_BYTES,
 };
 use millrace_engine::log::index::{IndexRules, OFFSET_ENTRY_BYTES, SegmentIndex, TIME_ENTRY_BYTES};
@@ -11,11 +11,11 @@ use millrace_engine::log::transaction_index::AbortedTransaction;
 use millrace_engine::partition::producer_snapshot;
 use millrace_engine::partition::producers::{BatchMetadata, ProducerSnapshotEntry};
 use millrace_engine::partition::segment_checkpoint;
-use millrace_engine::record::layout;
 use millrace_engine::wal::format::{
     ENTRY_MAGIC, EntryHeader, EntryItem, FORMAT_VERSION, SUPERBLOCK_MAGIC, Superblock,
     entry_archive, payload_offset, write_entry_header, write_superblock,
 };
+use millrace_formats::record::layout;
 
 /// A table row: position, size (none if the field extends to the end), name.
 type Row = (usize, Option<usize>, String);
@@ -281,13 +281,13 @@ fn numbers_in_the_text_match_the_code() {
     let text = fs::read_to_string(manifest.join("../docs/internals/formats.md"))
         .expect("docs/internals/formats.md can be read");
     for number in [
-        format!("Files of {} MiB", WAL_FILE_BYTES >> 20),
-        format!("at least {} KiB of batches", INDEX_INTERVAL_BYTES_MIN >> 10),
+        format!("Files of {} MiB", WAL_FILE_BYTES.get() >> 20),
+        format!("at least {} KiB of batches", INDEX_INTERVAL_BYTES_MIN.get() >> 10),
         format!("appended for {} seconds", IDLE_MS / 1_000),
         format!("Entries of the offset index have {OFFSET_ENTRY_BYTES} bytes"),
         format!("Entries of the time index have {TIME_ENTRY_BYTES} bytes"),
         "one block of 4,096 bytes".to_owned(),
-        format!("One of {} KiB or more is\nstored out of line", OUT_OF_LINE_BYTES_MIN >> 10),
+        format!("One of {} KiB or more is\nstored out of line", OUT_OF_LINE_BYTES_MIN.get() >> 10),
     ] {
         assert!(text.contains(&number), "docs/internals/formats.md does not say: {number}");
     }

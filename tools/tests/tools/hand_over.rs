@@ -1,10 +1,10 @@
 //! Tests of the steps that move a quorum between Kafka's controllers and millrace's.
 
-use millrace_engine::record::control::VoterKey;
-use millrace_engine::types::{NodeId, Uuid};
-use millrace_tools::hand_over::Product::{Kafka, Millrace};
-use millrace_tools::hand_over::Step::{Add, HandBack, RaiseKraftVersion, Remove};
-use millrace_tools::hand_over::{Member, Position, Product, Step};
+use millrace_formats::record::control::VoterKey;
+use millrace_formats::types::{NodeId, Uuid};
+use millrace_offline::hand_over::Product::{Kafka, Millrace};
+use millrace_offline::hand_over::Step::{Add, HandBack, RaiseKraftVersion, Remove};
+use millrace_offline::hand_over::{Member, Position, Product, Step};
 
 fn key(id: NodeId) -> VoterKey {
     VoterKey { id, directory_id: Uuid(1000 + u128::from(id.unsigned_abs())) }

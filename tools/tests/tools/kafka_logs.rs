@@ -3,10 +3,10 @@
 use std::fs;
 
 use millrace_engine::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
-use millrace_tools::compare::compare;
-use millrace_tools::inspect::{Detail, inspect};
-use millrace_tools::repair::repair;
-use millrace_tools::verify::verify;
+use millrace_offline::compare::compare;
+use millrace_offline::inspect::{Detail, inspect};
+use millrace_offline::repair::repair;
+use millrace_offline::verify::verify;
 
 use crate::test_log_dir::{TOPIC_ID, TestLogDir};
 

@@ -1,5 +1,5 @@
-//! Builds without the feature `injected_faults` contain no injected faults.
-#![cfg(not(feature = "injected_faults"))]
+//! Without the feature `simulate`, the commands contain no injected faults.
+#![cfg(not(feature = "simulate"))]
 
 use std::process::Command;
 
@@ -7,15 +7,10 @@ const TOOLS: &str = env!("CARGO_BIN_EXE_millrace-tools");
 
 #[test]
 fn faults_cannot_be_injected_without_the_feature() {
-    let expected = if cfg!(feature = "simulate") {
-        "unexpected argument '--inject"
-    } else {
-        "--features simulate"
-    };
     for argument in ["--inject-all", "--inject=skip-crc"] {
         let output = Command::new(TOOLS).args(["simulate", argument]).output().unwrap();
         let error = String::from_utf8_lossy(&output.stderr);
-        assert!(error.contains(expected), "{error}");
+        assert!(error.contains("--features simulate"), "{error}");
         assert!(!output.status.success());
     }
 }

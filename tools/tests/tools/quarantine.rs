@@ -6,14 +6,14 @@ use std::path::PathBuf;
 use millrace_engine::boot::METADATA_DIR;
 use millrace_engine::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
 use millrace_engine::log::quarantine_note::{QUARANTINE_NOTE, QuarantineNote};
-use millrace_engine::metadata::image::{MetadataImage, Provenance};
-use millrace_engine::metadata::image_builder::ImageBuilder;
-use millrace_engine::metadata::record;
-use millrace_engine::metadata::snapshot::{self, SnapshotId};
-use millrace_engine::record::batch::BatchHeader;
-use millrace_engine::types::{NodeId, Uuid};
-use millrace_tools::quarantine::adopt::{Request, adopt};
-use millrace_tools::quarantine::list;
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::types::{NodeId, Uuid};
+use millrace_metadata::image::{MetadataImage, Provenance};
+use millrace_metadata::image_builder::ImageBuilder;
+use millrace_metadata::record;
+use millrace_metadata::snapshot::{self, SnapshotId};
+use millrace_offline::quarantine::adopt::{Request, adopt};
+use millrace_offline::quarantine::list;
 
 use crate::test_log_dir::{BATCH_RECORDS, SEGMENT_RECORDS, TestLogDir, batch};
 

@@ -5,13 +5,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use millrace_engine::limits::BLOCK_BYTES;
+use millrace_base::limits::BLOCK_BYTES;
 use millrace_engine::log::meta_properties::{META_PROPERTIES, MetaProperties};
 use millrace_engine::wal::format::{Superblock, write_superblock};
-use millrace_tools::compare::compare;
-use millrace_tools::inspect::{Detail, inspect};
-use millrace_tools::repair::{Summary, repair};
-use millrace_tools::verify::verify;
+use millrace_offline::compare::compare;
+use millrace_offline::inspect::{Detail, inspect};
+use millrace_offline::repair::{Summary, repair};
+use millrace_offline::verify::verify;
 
 use crate::test_log_dir::TestLogDir;
 

@@ -12,10 +12,10 @@ use millrace_engine::log::missing_partitions::{
 use millrace_engine::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
 use millrace_engine::storage::write::checkpoint_files::CLEAN_SHUTDOWN_RECOVERY_POINTS;
 use millrace_engine::storage::write::checkpoint_files::format_checkpoint;
-use millrace_engine::types::{LogId, TopicPartition, Uuid};
-use millrace_tools::directory::LogDirectory;
-use millrace_tools::repair::{Summary, repair};
-use millrace_tools::verify::verify;
+use millrace_formats::types::{LogId, TopicPartition, Uuid};
+use millrace_offline::directory::LogDirectory;
+use millrace_offline::repair::{Summary, repair};
+use millrace_offline::verify::verify;
 
 use crate::test_log_dir::{
     SEGMENT_BATCHES, SEGMENT_RECORDS, TOPIC_ID, TestLogDir, segment_file_name,

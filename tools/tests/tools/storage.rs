@@ -9,13 +9,13 @@ use millrace_controller::STATE_FILE;
 use millrace_engine::boot::METADATA_DIR;
 use millrace_engine::boot::lock::DirLock;
 use millrace_engine::log::meta_properties::{META_PROPERTIES, MetaProperties};
-use millrace_engine::metadata::bootstrap::{self, BOOTSTRAP_FILE};
-use millrace_engine::metadata::broker_config::BrokerOverrides;
-use millrace_engine::metadata::quorum_state::QuorumState;
-use millrace_engine::metadata::record::{self, MetadataRecord};
-use millrace_engine::metadata::snapshot::{self, Snapshot, SnapshotId};
-use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
-use millrace_engine::types::Uuid;
+use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
+use millrace_formats::types::Uuid;
+use millrace_metadata::bootstrap::{self, BOOTSTRAP_FILE};
+use millrace_metadata::broker_config::BrokerOverrides;
+use millrace_metadata::quorum_state::QuorumState;
+use millrace_metadata::record::{self, MetadataRecord};
+use millrace_metadata::snapshot::{self, Snapshot, SnapshotId};
 
 use crate::test_log_dir::{TOPIC_ID, TestLogDir};
 

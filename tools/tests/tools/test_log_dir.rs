@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use millrace_engine::limits::{BLOCK_BYTES, WAL_FILE_BYTES};
+use millrace_base::limits::{BLOCK_BYTES, WAL_FILE_BYTES};
 use millrace_engine::log::clean_shutdown::{CLEAN_SHUTDOWN, format_clean_shutdown};
 use millrace_engine::log::file_names::{FileKind, LogFileName};
 use millrace_engine::log::index::{IndexRules, SegmentIndex};
@@ -13,14 +13,14 @@ use millrace_engine::log::meta_properties::{META_PROPERTIES, MetaProperties};
 use millrace_engine::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
 use millrace_engine::log::wal_identity::{WAL_IDENTITY, WalIdentity, WalLink};
 use millrace_engine::partition::producer_snapshot;
-use millrace_engine::record::batch::BatchHeader;
-use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
 use millrace_engine::storage::write::wal_file::wal_file_name;
-use millrace_engine::types::Uuid;
 use millrace_engine::wal::format::{
     EntryHeader, EntryItem, FORMAT_VERSION, Superblock, entry_archive, payload_offset,
     write_entry_header, write_superblock,
 };
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
+use millrace_formats::types::Uuid;
 
 pub const TOPIC_ID: Uuid = Uuid(0x1234_5678_9abc_4def_8123_4567_89ab_cdef);
 pub const WAL_ID: Uuid = Uuid(99);
@@ -163,7 +163,7 @@ impl TestLogDir {
             bytes: bytes.len() as u32,
             is_out_of_line: false,
         };
-        let mut file = vec![0; WAL_FILE_BYTES as usize];
+        let mut file = vec![0; WAL_FILE_BYTES.get() as usize];
         let superblock = Superblock { format_version: FORMAT_VERSION, shard: 0, file_sequence: 3 };
         write_superblock(&superblock, &mut file[..BLOCK_BYTES]);
         let mut header = EntryHeader {

@@ -4,12 +4,12 @@ use std::fs;
 
 use millrace_engine::log::file_names::FileKind;
 use millrace_engine::log::transaction_index::AbortedTransaction;
-use millrace_engine::record::batch::stamp_leader;
-use millrace_engine::record::builder::{BatchOptions, single_record};
-use millrace_engine::record::control::{EndTransactionMarker, end_transaction_batch};
-use millrace_tools::inspect::{Detail, inspect};
-use millrace_tools::repair::repair;
-use millrace_tools::verify::verify;
+use millrace_formats::record::batch::stamp_leader;
+use millrace_formats::record::builder::{BatchOptions, single_record};
+use millrace_formats::record::control::{EndTransactionMarker, end_transaction_batch};
+use millrace_offline::inspect::{Detail, inspect};
+use millrace_offline::repair::repair;
+use millrace_offline::verify::verify;
 
 use crate::test_log_dir::{SEGMENT_RECORDS, TestLogDir, batch, segment_file_name};
 

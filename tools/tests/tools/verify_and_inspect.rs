@@ -3,19 +3,19 @@
 use std::fs;
 use std::path::Path;
 
-use millrace_engine::limits::BLOCK_BYTES;
+use millrace_base::limits::BLOCK_BYTES;
 use millrace_engine::log::file_names::FileKind;
 use millrace_engine::log::meta_properties::META_PROPERTIES;
 use millrace_engine::log::offset_checkpoint::{PartitionOffset, RECOVERY_POINTS, format_offsets};
 use millrace_engine::log::partition_metadata::PARTITION_METADATA;
-use millrace_engine::metadata::bootstrap;
-use millrace_engine::metadata::snapshot::SnapshotId;
 use millrace_engine::partition::segment_checkpoint;
-use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
 use millrace_engine::storage::write::wal_file::wal_file_name;
 use millrace_engine::wal::format::{FORMAT_VERSION, Superblock, write_superblock};
-use millrace_tools::inspect::{Detail, inspect};
-use millrace_tools::verify::{Summary, verify};
+use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
+use millrace_metadata::bootstrap;
+use millrace_metadata::snapshot::SnapshotId;
+use millrace_offline::inspect::{Detail, inspect};
+use millrace_offline::verify::{Summary, verify};
 
 use crate::test_log_dir::{
     SEGMENT_BATCHES, SEGMENT_RECORDS, TOPIC_ID, TestLogDir, checksum, segment, segment_file_name,

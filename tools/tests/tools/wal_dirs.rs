@@ -10,11 +10,11 @@ use millrace_engine::log::file_names::FileKind;
 use millrace_engine::log::meta_properties::META_PROPERTIES;
 use millrace_engine::log::wal_identity::{WAL_IDENTITY, progress_key};
 use millrace_engine::storage::write::checkpoint_files::format_checkpoint;
-use millrace_tools::backup::{Options, backup};
-use millrace_tools::inspect::{Detail, inspect};
-use millrace_tools::repair::repair;
-use millrace_tools::verify::verify;
-use millrace_tools::wal_dir::detach;
+use millrace_offline::backup::{Options, backup};
+use millrace_offline::inspect::{Detail, inspect};
+use millrace_offline::repair::repair;
+use millrace_offline::verify::verify;
+use millrace_offline::wal_dir::detach;
 
 use crate::test_log_dir::{SEGMENT_RECORDS, TestLogDir, WAL_ID, segment, segment_file_name};
 

@@ -14,21 +14,26 @@ pub struct BannedTokens {
 
 /// The sources of the broker.
 pub const BROKER: &[&str] = &[
+    "engine/base/src/",
+    "engine/coordinators/src/",
     "engine/formats/src/",
+    "engine/io/src/",
+    "engine/metadata/src/",
     "engine/src/",
-    "server/controller/src/",
+    "server/config/src/",
+    "server/quorum/src/",
     "server/protocol/src/",
     "server/security/src/",
     "server/src/",
     "server/tiering/src/",
 ];
-const IO: (&str, &str) = ("engine/src/io/", "the abstraction of the operating system");
+const IO: (&str, &str) = ("engine/io/src/", "the abstraction of the operating system");
 const STOP: (&str, &str) =
     ("engine/src/boot/shutdown.rs", "runs after the shards have stopped, with blocking I/O");
 const LOCK: (&str, &str) =
     ("engine/src/boot/lock.rs", "runs before the shards start, with blocking I/O");
 const CONFIG: (&str, &str) =
-    ("server/src/config/", "the configuration is read before the shards start");
+    ("server/config/src/", "the configuration is read before the shards start");
 const USER_FILE: (&str, &str) =
     ("engine/formats/src/user_file.rs", "reads the configuration before the shards start");
 const PROVIDERS: (&str, &str) = (
@@ -39,13 +44,13 @@ const LAUNCH: (&str, &str) = (
     "server/src/launch/",
     "reads the allowed cores and waits for addresses before the shards start",
 );
-const ADMIN: (&str, &str) = ("server/src/admin/mod.rs", "the admin port has its own thread");
+const ADMIN: (&str, &str) = ("server/src/http/mod.rs", "the admin port has its own thread");
 const HTTP: (&str, &str) =
-    ("server/src/admin/http/", "uses the lock and the clock of tokio on the admin port's thread");
+    ("server/src/http/routes/", "uses the lock and the clock of tokio on the admin port's thread");
 const PROCESS: (&str, &str) =
-    ("server/src/admin/process.rs", "reads /proc on the admin port's thread, which may block");
+    ("server/src/http/process.rs", "reads /proc on the admin port's thread, which may block");
 const QUARANTINE: (&str, &str) =
-    ("server/src/admin/quarantine.rs", "lists log directories on the admin port's thread");
+    ("server/src/http/quarantine.rs", "lists log directories on the admin port's thread");
 const STORES: (&str, &str) = (
     "server/security/src/tls/",
     "reads key stores on helper threads, and in programs without shards",
@@ -56,15 +61,13 @@ const TOKEN_CLIENT: (&str, &str) = (
 );
 const ENDPOINT: (&str, &str) =
     ("server/security/src/sasl/oauth/endpoint.rs", "reads keys and tokens on helper threads");
-const QUORUM: (&str, &str) = (
-    "server/controller/src/store/open.rs",
-    "a launcher looks at the state file before any shard runs",
-);
+const QUORUM: (&str, &str) =
+    ("server/quorum/src/store/open.rs", "a launcher looks at the state file before any shard runs");
 const FLOOR: (&str, &str) = ("bench/src/baseline/direct_io.rs", "measures the bare device");
 
-const FILES: &str = "use io::Env for files";
-const TIME: &str = "use io::Env for the time, or pass it as an argument";
-const THREADS: &str = "use io::Env for tasks and blocking work";
+const FILES: &str = "use Env for files";
+const TIME: &str = "use Env for the time, or pass it as an argument";
+const THREADS: &str = "use Env for tasks and blocking work";
 const ORDER: &str = "hash order is not deterministic: use BTreeMap, BTreeSet or VecDeque";
 const LOCKS: &str = "the state of a shard belongs to its thread";
 const PRINT: &str = "use tracing, or write to a given io::Write";
@@ -75,13 +78,13 @@ pub const BANS: &[BannedTokens] = &[
         tokens: &["unsafe"],
         scope: &[],
         except: &[
-            ("engine/src/io/ring/", "io_uring: one operation per block"),
+            ("engine/io/src/ring/", "io_uring: one operation per block"),
             (
-                "engine/src/memory.rs",
+                "engine/io/src/memory.rs",
                 "aligned memory: docs/internals/decisions/0002-aligned-memory.md",
             ),
             (
-                "engine/src/memory/",
+                "engine/io/src/memory/",
                 "non-temporal stores: docs/internals/decisions/0002-aligned-memory.md",
             ),
             ("bench/src/sys/", "safe wrappers of system calls"),
@@ -97,19 +100,19 @@ pub const BANS: &[BannedTokens] = &[
         tokens: &["glommio"],
         scope: &[],
         except: &[IO],
-        instead: "engine/src/io must not expose types of the executor",
+        instead: "engine/io/src must not expose types of the executor",
     },
     BannedTokens {
         tokens: &["io_uring"],
         scope: &[],
         except: &[IO, FLOOR, ("bench/src/sys/event_waiter.rs", "measures a bare wake-up")],
-        instead: "engine/src/io must not expose types of io_uring",
+        instead: "engine/io/src must not expose types of io_uring",
     },
     BannedTokens {
         tokens: &["tokio"],
         scope: BROKER,
         except: &[(
-            "server/src/admin/",
+            "server/src/http/",
             "the admin port: docs/internals/decisions/0009-axum-admin-port.md",
         )],
         instead: "the executor of shards is glommio",
@@ -126,14 +129,14 @@ pub const BANS: &[BannedTokens] = &[
         scope: BROKER,
         except: &[
             ("server/security/src/tls/reloading.rs", "all threads use the same certificates"),
-            ("server/src/config/login_source.rs", "all threads log in with the same password"),
+            ("server/config/src/login_source.rs", "all threads log in with the same password"),
             (
                 "server/src/fetch_sessions/cache.rs",
                 "a client may continue its session on any shard",
             ),
             HTTP,
             TOKEN_CLIENT,
-            ("engine/src/io/taken_names.rs", "a name may pass to a partition of another shard"),
+            ("engine/io/src/taken_names.rs", "a name may pass to a partition of another shard"),
             ("server/src/memory_budget/ledger.rs", "requests of all shards wait in one queue"),
             ("server/security/src/sasl/oauth/key_source.rs", "all threads use the same keys"),
             (
@@ -183,7 +186,7 @@ pub const BANS: &[BannedTokens] = &[
         except: &[
             LAUNCH,
             LOCK,
-            ("engine/src/io/ring/locked_memory.rs", "runs before the shards start"),
+            ("engine/io/src/ring/locked_memory.rs", "runs before the shards start"),
         ],
         instead: TIME,
     },

@@ -6,6 +6,9 @@ use crate::modules::Module;
 use crate::tokens::Token;
 use crate::tree::SourceTree;
 
+/// A pool hands out buffers, which return themselves to it.
+const EXEMPT: &str = "engine/io/src/memory/";
+
 /// For each module, the modules of the same crate that it imports.
 type ImportGraph<'t> = BTreeMap<&'t str, BTreeSet<&'t str>>;
 
@@ -16,7 +19,9 @@ pub fn import_cycles(
     modules: &BTreeMap<String, Module>,
     scopes: &[&str],
 ) -> Vec<String> {
-    let in_scope = |path: &str| scopes.iter().any(|scope| path.starts_with(scope));
+    let in_scope = |path: &str| {
+        scopes.iter().any(|scope| path.starts_with(scope)) && !path.starts_with(EXEMPT)
+    };
     let mut paths: BTreeMap<(&str, &[String]), &str> = BTreeMap::new();
     for (path, module) in modules.iter().filter(|(path, _)| in_scope(path)) {
         paths.insert((&module.root, &module.names), path);

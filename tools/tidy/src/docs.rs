@@ -2,20 +2,20 @@
 
 use std::collections::BTreeSet;
 
+use crate::crates::manifests;
 use crate::tree::{File, SourceTree};
 
 /// The document with the code map.
 const CODE_MAP: &str = "docs/internals/architecture.md";
 
-/// Finds folders of modules that are missing in the code map, and paths in it that do not exist.
+/// Finds crates that are missing in the code map, and paths in it that do not exist.
 pub fn check_code_map(tree: &SourceTree) -> Vec<String> {
     let map = tree.text(CODE_MAP);
     let mut violations = Vec::new();
     let mut named = BTreeSet::new();
     for (line, span) in inline_code(map) {
-        let looks_like_path = ["engine/", "server/", "bench/", "tools/", "docs/"]
-            .iter()
-            .any(|start| span.starts_with(start));
+        let top = span.split('/').next().unwrap_or_default();
+        let looks_like_path = ["engine", "server", "bench", "tools", "docs"].contains(&top);
         if !looks_like_path || span.contains([' ', '*', '<', '{']) {
             continue;
         }
@@ -25,20 +25,8 @@ pub fn check_code_map(tree: &SourceTree) -> Vec<String> {
             violations.push(format!("{CODE_MAP}:{line}: {path} does not exist"));
         }
     }
-    let folders: BTreeSet<_> = tree
-        .sources
-        .iter()
-        .filter_map(|source| source.path.rsplit_once('/'))
-        .map(|(folder, _)| folder)
-        .filter(|folder| folder.contains("/src/") && !folder.ends_with("/tests"))
-        .collect();
-    for folder in folders {
-        let front = [format!("{folder}.rs"), format!("{folder}/mod.rs")];
-        let is_module = front.iter().any(|path| tree.exists(path));
-        if is_module && !named.contains(folder) && !front.iter().any(|path| named.contains(path)) {
-            violations.push(format!("{CODE_MAP}: {folder}/ is missing in the code map"));
-        }
-    }
+    let missing = manifests(tree).filter(|(dir, _)| !named.contains(*dir));
+    violations.extend(missing.map(|(dir, _)| format!("{CODE_MAP}: the crate {dir} is missing")));
     violations
 }
 

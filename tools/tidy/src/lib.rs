@@ -5,6 +5,7 @@
 #![cfg(test)]
 
 mod banned_tokens;
+mod crates;
 mod cycles;
 mod docs;
 mod imports;
@@ -20,9 +21,7 @@ use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use banned_tokens::BANS;
-use layers::{
-    DEPENDENT_CRATES, ENGINE, EXCEPTIONS, FORMAT_LAYERS, Layer, PURE, SECURITY_LAYERS, SERVER,
-};
+use layers::{COORDINATORS, ENGINE, FORMAT_LAYERS, Layer, PURE, SECURITY_LAYERS, SERVER};
 use modules::modules;
 use tokens::Token;
 use tree::SourceTree;
@@ -31,70 +30,6 @@ use tree::SourceTree;
 const LINES_MAX: usize = 600;
 /// Longer files, each with the reason. Prefer splitting a file to adding it here.
 const LONG_FILES: &[(&str, &str)] = &[];
-
-/// The crates: folder, crate name, and the crates that each may depend on.
-const CRATES: &[(&str, &str, &[&str])] = &[
-    ("engine/formats", "millrace_formats", &[]),
-    ("engine", "millrace_engine", &[FORMATS]),
-    ("server/protocol", "millrace_protocol", &[FORMATS]),
-    ("server/security", "millrace_security", &[FORMATS, PROTOCOL]),
-    ("server/version", "millrace_version", &[]),
-    ("server/controller", "millrace_controller", &[FORMATS, PROTOCOL, "millrace-engine"]),
-    ("server/store", "millrace_store", &[FORMATS]),
-    ("server/tiering", "millrace_tiering", &[FORMATS, STORE, "millrace-client", "millrace-engine"]),
-    (
-        "server",
-        "millrace",
-        &[
-            FORMATS,
-            PROTOCOL,
-            SECURITY,
-            VERSION,
-            CONTROLLER,
-            STORE,
-            TIERING,
-            "millrace-console",
-            "millrace-engine",
-        ],
-    ),
-    (
-        "server/console",
-        "millrace_console",
-        &[FORMATS, PROTOCOL, SECURITY, "millrace-admin", "millrace-client"],
-    ),
-    ("tools/admin", "millrace_admin", &[FORMATS, PROTOCOL, SECURITY, "millrace-client"]),
-    ("tools/client", "millrace_client", &[FORMATS, PROTOCOL, SECURITY]),
-    // The benchmark is a client, and knows nothing about the broker.
-    ("bench", "millrace_bench", &[FORMATS, PROTOCOL, SECURITY, VERSION, "millrace-client"]),
-    (
-        "tools",
-        "millrace_tools",
-        &[
-            VERSION,
-            CONTROLLER,
-            STORE,
-            TIERING,
-            "millrace-engine",
-            "millrace",
-            "millrace-admin",
-            "millrace-client",
-        ],
-    ),
-    ("tools/fuzz", "millrace_fuzz", &[STORE, TIERING, "millrace-engine", "millrace"]),
-    ("tools/tidy", "millrace_tidy", &[]),
-    (
-        "tools/releases/api",
-        "millrace_released_api",
-        &[FORMATS, PROTOCOL, "millrace-engine", "millrace", "millrace-client"],
-    ),
-];
-const CONTROLLER: &str = "millrace-controller";
-const FORMATS: &str = "millrace-formats";
-const PROTOCOL: &str = "millrace-protocol";
-const SECURITY: &str = "millrace-security";
-const STORE: &str = "millrace-store";
-const TIERING: &str = "millrace-tiering";
-const VERSION: &str = "millrace-version";
 
 static TREE: LazyLock<SourceTree> = LazyLock::new(SourceTree::read);
 
@@ -105,37 +40,19 @@ fn assert_no_violations(violations: &[String], rule: &str) {
 
 #[test]
 fn crates_depend_downwards() {
-    let mut violations = Vec::new();
-    for (crate_dir, _, allowed) in CRATES {
-        let manifest = format!("{crate_dir}/Cargo.toml");
-        let mut section = String::new();
-        for line in TREE.text(&manifest).lines() {
-            if line.starts_with('[') {
-                section = line.to_owned();
-            }
-            let name = line.split(['.', ' ', '=']).next().unwrap_or_default();
-            let is_ours = CRATES.iter().any(|(_, other, _)| other.replace('_', "-") == name);
-            if section == "[dependencies]" && is_ours && !allowed.contains(&name) {
-                violations.push(format!("{manifest}: depends on {name}"));
-            }
-            // The benchmark also measures the bare device with io_uring.
-            let is_io_uring = name == "glommio" || name == "io-uring" && *crate_dir != "bench";
-            if is_io_uring && *crate_dir != "engine" {
-                violations.push(format!("{manifest}: only the engine may depend on {name}"));
-            }
-        }
-    }
-    assert_no_violations(&violations, "crates depend downwards (CRATES in tools/tidy/src/lib.rs)");
+    assert_no_violations(
+        &crates::check_dependencies(&TREE),
+        "crates depend downwards (tools/tidy/src/crates.rs)",
+    );
 }
 
 /// Only the command line may enable injected faults and small limits.
 #[test]
 fn test_features_are_never_enabled_by_default() {
     let mut violations = Vec::new();
-    for (crate_dir, ..) in CRATES {
-        let manifest = format!("{crate_dir}/Cargo.toml");
+    for manifest in TREE.files_ending_with("/Cargo.toml").map(|file| &file.path) {
         let mut section = String::new();
-        for line in TREE.text(&manifest).lines().filter(|line| !line.starts_with('#')) {
+        for line in TREE.text(manifest).lines().filter(|line| !line.starts_with('#')) {
             if line.starts_with('[') {
                 section = line.to_owned();
             }
@@ -156,11 +73,11 @@ fn test_features_are_never_enabled_by_default() {
 fn modules_import_downwards() {
     let modules = modules(&TREE);
     let mut violations = Vec::new();
-    let mut used = BTreeSet::new();
     for source in &TREE.sources {
         let Some(module) = modules.get(&source.path) else { continue };
         let table: &[Layer] = match module.root.as_str() {
             "engine/formats/src/lib.rs" => FORMAT_LAYERS,
+            "engine/coordinators/src/lib.rs" => COORDINATORS,
             "engine/src/lib.rs" => ENGINE,
             "server/security/src/lib.rs" => SECURITY_LAYERS,
             "server/src/lib.rs" => SERVER,
@@ -178,35 +95,17 @@ fn modules_import_downwards() {
             let target = if import.module == "message" { "codec" } else { import.module.as_str() };
             let allowed = if import.root == "crate" { layer.same_crate } else { layer.engine };
             let is_itself = import.root == "crate" && target == own;
-            if is_itself || allowed.contains(&target) {
-                continue;
+            if !is_itself && !allowed.contains(&target) {
+                let (file, line, start) = (&source.path, import.line, &import.root);
+                violations.push(format!("{file}:{line}: {own} may not import {start}::{target}"));
             }
-            let excepted =
-                EXCEPTIONS.iter().position(|e| e.file == source.path && e.module == target);
-            match excepted {
-                Some(index) => {
-                    used.insert(index);
-                }
-                None => {
-                    let (file, line, start) = (&source.path, import.line, &import.root);
-                    violations
-                        .push(format!("{file}:{line}: {own} may not import {start}::{target}"));
-                }
-            }
-        }
-    }
-    for (index, exception) in EXCEPTIONS.iter().enumerate() {
-        assert!(!exception.reason.is_empty());
-        if !used.contains(&index) {
-            let (file, module) = (exception.file, exception.module);
-            violations.push(format!("{file}: no longer imports {module}: remove the exception"));
         }
     }
     assert_no_violations(&violations, "modules import downwards (tools/tidy/src/layers.rs)");
 }
 
 /// Folders that must be free of import cycles. The goal is to list all crates.
-const CYCLE_FREE: &[&str] = &["bench/src/", "engine/src/io/"];
+const CYCLE_FREE: &[&str] = &["bench/src/", "engine/io/src/"];
 
 #[test]
 fn modules_of_a_crate_do_not_import_each_other_in_cycles() {
@@ -217,58 +116,17 @@ fn modules_of_a_crate_do_not_import_each_other_in_cycles() {
 }
 
 #[test]
-fn dependent_crates_import_only_allowed_modules() {
-    let modules = modules(&TREE);
+fn pure_modules_do_no_io() {
     let mut violations = Vec::new();
-    for source in &TREE.sources {
-        let Some(module) = modules.get(&source.path) else { continue };
-        let Some(dependent) =
-            DEPENDENT_CRATES.iter().find(|dependent| dependent.crate_dir == module.crate_dir)
-        else {
-            continue;
-        };
-        for import in
-            imports::imports(&source.tokens, module.names.len(), &["millrace_engine", "millrace"])
-        {
-            let allowed = match import.root.as_str() {
-                "millrace_engine" => dependent.engine,
-                "millrace" => dependent.server,
-                _ => continue,
-            };
-            if !allowed.contains(&import.module.as_str()) {
-                let (file, line) = (&source.path, import.line);
-                let (start, target, crate_dir) =
-                    (&import.root, &import.module, dependent.crate_dir);
-                violations
-                    .push(format!("{file}:{line}: {crate_dir} may not import {start}::{target}"));
-            }
-        }
+    for source in TREE.sources.iter().filter(|it| PURE.iter().any(|pure| it.path.starts_with(pure)))
+    {
+        let waits = source.tokens.iter().filter(|(_, it)| it.is("async") || it.is("await"));
+        let imports = imports::imports(&source.tokens, 1, &["millrace_io"]).into_iter();
+        let uses_io = imports.filter(|it| it.root == "millrace_io" && it.module != "memory");
+        let lines = waits.map(|(line, _)| *line).chain(uses_io.map(|it| it.line));
+        violations.extend(lines.map(|line| format!("{}:{line}", source.path)));
     }
-    assert_no_violations(
-        &violations,
-        "dependent crates import only allowed modules (tools/tidy/src/layers.rs)",
-    );
-}
-
-#[test]
-fn pure_modules_are_not_async() {
-    let modules = modules(&TREE);
-    let mut violations = Vec::new();
-    for source in &TREE.sources {
-        let Some(module) = modules.get(&source.path) else { continue };
-        let name = module.names.first().map(String::as_str).unwrap_or_default();
-        let is_pure = module.root == "engine/formats/src/lib.rs"
-            || module.root == "engine/src/lib.rs" && PURE.contains(&name);
-        if !is_pure {
-            continue;
-        }
-        for (line, token) in &source.tokens {
-            if token.is("async") || token.is("await") {
-                violations.push(format!("{}:{line}: {name} must not be async", source.path));
-            }
-        }
-    }
-    assert_no_violations(&violations, "pure modules are not async: jobs wait for I/O");
+    assert_no_violations(&violations, "pure modules are not async, and leave I/O to jobs");
 }
 
 #[test]

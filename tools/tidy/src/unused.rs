@@ -19,9 +19,9 @@ const FOR_USERS: [&str; 6] = [
     "engine/formats/",
     "server/protocol/",
     "server/src/cli",
-    "server/src/config/",
+    "server/config/src/",
     "server/src/launch",
-    "tools/client/",
+    "server/client/",
 ];
 
 /// Keywords that begin an item with a name.
@@ -67,7 +67,7 @@ fn released_names(tree: &SourceTree) -> BTreeSet<&str> {
 fn is_test(path: &str) -> bool {
     let is_product = path.contains("/src/") && !path.contains("/tests/");
     let is_tool_for_tests = [
-        "engine/src/io/sim/",
+        "engine/io/src/sim/",
         "server/src/api/simulated_broker.rs",
         "server/src/cluster/test_node.rs",
         "server/tiering/src/test_log.rs",

@@ -81,7 +81,7 @@ const EXEMPT: &[(&str, &str)] = &[
     ("tools/releases/f3ecabb/names.txt", "lists released names"),
     ("tools/releases/api/exceptions.txt", "lists released names"),
     ("engine/formats/src/record/released.rs", "keeps released names"),
-    ("server/src/config/released.rs", "keeps released names"),
+    ("server/config/src/released.rs", "keeps released names"),
     ("LICENSE", "is a legal text"),
     ("docs/quickstart/package-lock.json", "is generated"),
 ];

@@ -6,10 +6,11 @@
 
 use std::collections::BTreeMap;
 
+use millrace_base::limits::VERIFICATIONS_MAX;
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::types::{ProducerEpoch, ProducerId, TimestampMs, Verification};
+
 use super::{NO_SEQUENCE, Origin, ProducerError, ProducerStates, SequenceCheck};
-use crate::limits::VERIFICATIONS_MAX;
-use crate::record::batch::BatchHeader;
-use crate::types::{ProducerEpoch, ProducerId, TimestampMs, Verification};
 
 /// A producer that is about to write to a partition within a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -8,9 +8,10 @@
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::types::{ProducerEpoch, ProducerId, TimestampMs};
+
 use super::{ProducerError, ProducerStates};
-use crate::record::batch::BatchHeader;
-use crate::types::{ProducerEpoch, ProducerId, TimestampMs};
 
 /// For how long later batches wait for a refused one. Its producer may have given it up.
 const WAIT_MS: i64 = 60_000;

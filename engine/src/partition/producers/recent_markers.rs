@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use crate::limits::RECENT_MARKERS_MAX;
-use crate::types::Offset;
+use millrace_base::limits::RECENT_MARKERS_MAX;
+use millrace_formats::types::Offset;
 
 /// Offsets in ascending order. Uses no heap memory while it is empty.
 #[derive(Debug, Clone, Default)]

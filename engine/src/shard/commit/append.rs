@@ -1,17 +1,19 @@
 //! Appends of clients: each batch waits on its own for its partition to open, for memory, for its conversion, and for
 //! durability.
 
+use millrace_base::inject_fault;
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::types::{Nanos, TopicPartition};
+
 use super::stages::AppendTimes;
 use crate::partition::append::{Clock, produce_rules, stored_compression};
 use crate::partition::{AppendError, Partition};
-use crate::record::batch::BatchHeader;
 use crate::shard::call::{Acks, Append, AppendItem, AppendOrigin, AppendReply, Appended, ReplyTo};
 use crate::shard::event::{Conversion, ConvertedBatch, Effect};
 use crate::shard::opening::QueuedItem;
 use crate::shard::partitions::admission::Refusal;
 use crate::shard::pending::CallItem;
 use crate::shard::{PartitionState, PendingAppend, Shard};
-use crate::types::{Nanos, TopicPartition};
 
 /// A batch of a client that is not in its partition's log yet.
 #[derive(Debug)]

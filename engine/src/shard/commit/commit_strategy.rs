@@ -3,14 +3,14 @@
 //! That depends on whether the bandwidth of the disk, its operations per second, its latency or the processor is the limit, and on how
 //! clients spread their records. So shards under heavy load try each strategy, and keep the one with the highest throughput.
 
-use crate::limits::{
+use millrace_base::limits::{
     SATURATED_TIME_PERCENT, SLOW_STRATEGY_RETRY_MS, STRATEGY_TRIAL_WINDOWS_MAX,
     STRATEGY_TRIAL_WINDOWS_MIN, STRATEGY_WARMUP_MS, STRATEGY_WINDOW_MS,
 };
-use crate::types::Nanos;
+use millrace_formats::types::Nanos;
 
-/// How a shard commits the appends of a partition that have between [`crate::limits::DIRECT_APPEND_BYTES_MIN`] and
-/// [`crate::limits::DIRECT_APPEND_BYTES_MAX`] bytes.
+/// How a shard commits the appends of a partition that have between [`millrace_base::limits::DIRECT_APPEND_BYTES_MIN`] and
+/// [`millrace_base::limits::DIRECT_APPEND_BYTES_MAX`] bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum CommitStrategy {
     /// Through the write-ahead log: one operation for all partitions, but each byte is written twice.
@@ -70,7 +70,7 @@ impl Window {
     /// Whether commits have followed each other almost without a pause, and another strategy would have changed many of them.
     fn is_saturated(&self, now: Nanos) -> bool {
         let nanos = now.0.saturating_sub(self.started.0);
-        self.busy_nanos >= nanos / 100 * SATURATED_TIME_PERCENT
+        self.busy_nanos >= nanos / 100 * SATURATED_TIME_PERCENT.get()
             && self.medium_bytes > self.committed_bytes / 4
     }
 }
@@ -104,7 +104,8 @@ impl StrategySelector {
 
     /// Chooses the next strategy if the window is long enough. Returns whether it was.
     pub fn update(&mut self, now: Nanos) -> bool {
-        let window_ms = if self.is_warming_up { STRATEGY_WARMUP_MS } else { STRATEGY_WINDOW_MS };
+        let window_ms =
+            if self.is_warming_up { STRATEGY_WARMUP_MS.get() } else { STRATEGY_WINDOW_MS.get() };
         if now.ms_since(self.window.started) < window_ms {
             return false;
         }
@@ -140,7 +141,8 @@ impl StrategySelector {
         let half_of_best = self.bytes_per_ms(self.fastest()) / 2;
         let may_be_tried = |strategy: &CommitStrategy| {
             self.bytes_per_ms(*strategy) >= half_of_best
-                || updated(strategy).is_none_or(|at| now.ms_since(at) >= SLOW_STRATEGY_RETRY_MS)
+                || updated(strategy)
+                    .is_none_or(|at| now.ms_since(at) >= SLOW_STRATEGY_RETRY_MS.get())
         };
         let oldest = CommitStrategy::ALL.into_iter().filter(may_be_tried).min_by_key(updated)?;
         if updated(&oldest).is_none() {
@@ -182,20 +184,20 @@ mod tests {
         let mut counts = [0; 3];
         for _ in 0..windows {
             if selector.is_warming_up {
-                selector.update(selector.window.started.plus_ms(STRATEGY_WARMUP_MS));
+                selector.update(selector.window.started.plus_ms(STRATEGY_WARMUP_MS.get()));
             }
             counts[selector.current as usize] += 1;
-            let bytes = rates[selector.current as usize] * 1_000 * STRATEGY_WINDOW_MS;
+            let bytes = rates[selector.current as usize] * 1_000 * STRATEGY_WINDOW_MS.get();
             let started = selector.window.started;
             selector.window = Window {
                 started,
-                busy_nanos: STRATEGY_WINDOW_MS * 1_000_000,
+                busy_nanos: STRATEGY_WINDOW_MS.get() * 1_000_000,
                 committed_bytes: bytes,
                 medium_bytes: bytes,
                 segment_bytes: bytes,
             };
             change(&mut selector.window, selector.current);
-            selector.update(started.plus_ms(STRATEGY_WINDOW_MS));
+            selector.update(started.plus_ms(STRATEGY_WINDOW_MS.get()));
         }
         counts
     }
@@ -240,7 +242,7 @@ mod tests {
     fn time_after_a_change_of_the_strategy_is_not_measured() {
         let mut selector = StrategySelector::default();
         run(&mut selector, 1, [60; 3], |_, _| ());
-        selector.update(selector.window.started.plus_ms(STRATEGY_WINDOW_MS));
+        selector.update(selector.window.started.plus_ms(STRATEGY_WINDOW_MS.get()));
         assert_eq!(selector.current, CommitStrategy::Direct);
         assert!(selector.estimates[CommitStrategy::Direct as usize].is_none());
     }

@@ -6,12 +6,13 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use millrace_base::limits::CONVERSIONS_MAX;
+use millrace_formats::types::TopicPartition;
+
 use super::append::QueuedAppend;
-use crate::limits::CONVERSIONS_MAX;
 use crate::partition::AppendError;
 use crate::shard::Shard;
 use crate::shard::event::{Conversion, ConvertedBatch, Effect, Job};
-use crate::types::TopicPartition;
 
 /// The appends of partitions that convert a batch.
 #[derive(Debug, Default)]

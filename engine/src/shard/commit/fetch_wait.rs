@@ -3,8 +3,8 @@
 //! A follower fetches again when its records are durable, so the next ones arrive a round trip after the end of a commit. If the next commit
 //! started at once, they would just miss it every time, and a producer would wait for three commits instead of one and a half.
 
-use crate::limits::FETCH_WAIT_MS_MAX;
-use crate::types::Nanos;
+use millrace_base::limits::FETCH_WAIT_MS_MAX;
+use millrace_formats::types::Nanos;
 
 /// Knows whether fetches are about to return.
 #[derive(Debug, Default)]

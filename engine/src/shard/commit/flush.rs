@@ -1,19 +1,19 @@
 //! Writes the tails of partitions to their segment files, and handles the results of all writes to segments.
 
+use millrace_base::limits::{FLUSH_BYTES, URGENT_FLUSH_BYTES};
 use millrace_formats::splitmix;
+use millrace_formats::types::{Nanos, Offset, TopicPartition};
 
-use crate::limits::{FLUSH_BYTES, URGENT_FLUSH_BYTES};
 use crate::partition::append::Clock;
 use crate::partition::{AppendError, Partition};
 use crate::shard::event::{Effect, Job, StorageError, WritePriority, WrittenRange, WrittenSegment};
 use crate::shard::{PartitionState, PendingAppend, Shard};
-use crate::types::{Nanos, Offset, TopicPartition};
 
 /// How many bytes of a partition only the write-ahead log may have. Partitions that grow at the same rate would otherwise all be flushed
 /// at once, and commits would wait for a write of each shard.
 pub(super) fn threshold_bytes(id: TopicPartition) -> u64 {
     let hash = splitmix::mix(id.topic_id.0 as u64 ^ u64::from(id.partition.unsigned_abs()));
-    FLUSH_BYTES - hash % (FLUSH_BYTES / 2)
+    FLUSH_BYTES.get() - hash % (FLUSH_BYTES.get() / 2)
 }
 
 impl Shard {
@@ -35,7 +35,7 @@ impl Shard {
         if partition.scheduled_bytes() < bytes || !partition.can_write() {
             return;
         }
-        let is_behind = partition.scheduled_bytes() >= URGENT_FLUSH_BYTES;
+        let is_behind = partition.scheduled_bytes() >= URGENT_FLUSH_BYTES.get();
         let (dir, writes) = (partition.dir.clone(), partition.write_scheduled());
         // During this write, appends can only go through the log. If it is slower than they arrive, the next one follows at once, and
         // the partition never returns to direct commits.

@@ -20,24 +20,15 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::limits::{DIRECT_APPEND_BYTES_MAX, WAL_ENTRY_BYTES_MAX};
-use crate::metadata::controller::topic_name::SHARE_GROUP_STATE;
-use crate::metadata::placement::LogDirs;
-use crate::partition::append::Clock;
-use crate::partition::commit::{CommitPlan, SegmentWrite, WalRange};
-use crate::partition::{AppendError, Partition};
-use crate::shard::call::{Fetched, Replicate, ReplicateItem, Reply};
-use crate::shard::controller_host::METADATA_PARTITION;
-use crate::shard::event::{Effect, Job, WritePriority};
-use crate::shard::pending::PendingAppends;
-use crate::shard::{PartitionState, Shard, ShardSettings};
-use crate::types::{Nanos, Offset, TopicPartition, Uuid};
-use crate::wal::allocator::Wal;
-use crate::wal::entry::EntrySize;
 use append::QueuedAppend;
 pub use commit_strategy::CommitStrategy;
 use conversion::Conversions;
 use fetch_wait::FetchWait;
+use millrace_base::inject_fault;
+use millrace_base::limits::{DIRECT_APPEND_BYTES_MAX, WAL_ENTRY_BYTES_MAX};
+use millrace_formats::types::{Nanos, Offset, TopicPartition, Uuid};
+use millrace_metadata::controller::topic_name::SHARE_GROUP_STATE;
+use millrace_metadata::placement::LogDirs;
 use peers::Role;
 use policy::Policy;
 use shared_wal::guest::{Guest, LogEnds};
@@ -47,6 +38,17 @@ use wal_commit::wal_range;
 use wal_files::{WalGrowth, WalVolume};
 use write_path::{Arrival, TurnEnd, WritePath};
 use writers::Writers;
+
+use crate::partition::append::Clock;
+use crate::partition::commit::{CommitPlan, SegmentWrite, WalRange};
+use crate::partition::{AppendError, Partition};
+use crate::shard::call::{Fetched, Replicate, ReplicateItem, Reply};
+use crate::shard::controller_host::METADATA_PARTITION;
+use crate::shard::event::{Effect, Job, WritePriority};
+use crate::shard::pending::PendingAppends;
+use crate::shard::{PartitionState, Shard, ShardSettings};
+use crate::wal::allocator::Wal;
+use crate::wal::entry::EntrySize;
 
 /// Appends from their arrival until they are durable, and the write-ahead log.
 #[derive(Debug)]
@@ -357,7 +359,7 @@ impl Shard {
                 || !self.settings.fsync && is_always_flushed(id, &partition.topic))
                 && !inject_fault!(MetadataInWal);
             let direct_bytes = if avoids_wal { 1 } else { direct_bytes };
-            let is_delayed = (delays_separate && bytes >= DIRECT_APPEND_BYTES_MAX)
+            let is_delayed = (delays_separate && bytes >= DIRECT_APPEND_BYTES_MAX.get())
                 || (avoids_wal && !partition.can_write())
                 || last_in_turn.is_some_and(|last| !last.includes(arrival, partition));
             let plan = match is_delayed && !partition.is_catching_up() {
@@ -372,20 +374,20 @@ impl Shard {
                     let dir = partition.dir.clone();
                     let written: u64 = writes.iter().map(SegmentWrite::bytes).sum();
                     let takes_turns = is_serial && !partition.is_catching_up();
-                    let priority = if can_join && (takes_turns || written < DIRECT_APPEND_BYTES_MAX)
-                    {
-                        self.commits.running.direct.insert(id);
-                        self.commits.path.joint_write_started(now, bytes);
-                        self.commits.path.direct_write_started(written);
-                        WritePriority::Urgent
-                    } else {
-                        self.begin_separate_write(now, id, bytes)
-                    };
+                    let priority =
+                        if can_join && (takes_turns || written < DIRECT_APPEND_BYTES_MAX.get()) {
+                            self.commits.running.direct.insert(id);
+                            self.commits.path.joint_write_started(now, bytes);
+                            self.commits.path.direct_write_started(written);
+                            WritePriority::Urgent
+                        } else {
+                            self.begin_separate_write(now, id, bytes)
+                        };
                     effects.push(self.segment_write(id, dir, writes, priority));
                 }
                 CommitPlan::Wal(range) => {
                     let larger = size.with(&wal_range(partition.log_id(), range));
-                    if larger.bytes() > WAL_ENTRY_BYTES_MAX {
+                    if larger.bytes() > WAL_ENTRY_BYTES_MAX.get() {
                         partition.unschedule(range);
                         self.commits.dirty.insert(id, arrival);
                     } else {

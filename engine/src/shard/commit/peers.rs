@@ -1,15 +1,16 @@
 //! What a shard has to do with the others of its log directory: they commit by one policy, and may share a write-ahead log.
 
+use millrace_base::limits::{URGENT_RECLAIM_FLUSHES, WORK_REPORT_MS};
+use millrace_formats::types::{Nanos, ShardId, TopicPartition};
+use millrace_metadata::placement::LogDirs;
+
 use super::CommitPipeline;
 use super::policy::{Policy, PolicySelector, Work};
 use super::shared_wal::CommitMessage;
 use super::shared_wal::guest::Guest;
 use super::turns::{Turn, TurnClaim, Turns};
-use crate::limits::{URGENT_RECLAIM_FLUSHES, WORK_REPORT_MS};
-use crate::metadata::placement::LogDirs;
 use crate::shard::ShardSettings;
 use crate::shard::event::Effect;
-use crate::types::{Nanos, ShardId, TopicPartition};
 
 /// The place of a shard among those of its log directory.
 #[derive(Debug)]
@@ -157,7 +158,7 @@ impl CommitPipeline {
     /// Lets a guest tell its host what it has committed.
     pub(super) fn report_to_host(&mut self, now: Nanos, effects: &mut Vec<Effect>) {
         let Role::Guest { guest, reported } = &mut self.role else { return };
-        if now.ms_since(*reported) >= WORK_REPORT_MS {
+        if now.ms_since(*reported) >= WORK_REPORT_MS.get() {
             let work = self.path.take_work(now);
             if work != Work::default() {
                 *reported = now;

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use super::commit_strategy::{CommitStrategy, StrategySelector};
-use crate::limits::{
+use millrace_base::limits::{
     SHARED_WAL_BYTES_PER_MS_MAX, SHARED_WAL_HOST_PERCENT_MAX, SHARED_WAL_RETURN_PERCENT,
     STRATEGY_WINDOW_MS,
 };
-use crate::types::{Nanos, ShardId};
+use millrace_formats::types::{Nanos, ShardId};
+
+use super::commit_strategy::{CommitStrategy, StrategySelector};
 
 /// How the shards of a log directory commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,7 +52,7 @@ impl Load {
     /// guests would wait for a busy host.
     fn exceeds(&self, now: Nanos, percent: u64) -> bool {
         let ms = now.ms_since(self.started).max(1);
-        self.committed_bytes / ms * 100 > SHARED_WAL_BYTES_PER_MS_MAX * percent
+        self.committed_bytes / ms * 100 > SHARED_WAL_BYTES_PER_MS_MAX.get() * percent
             || self.working_nanos / ms / 100 > SHARED_WAL_HOST_PERCENT_MAX * percent
     }
 }
@@ -101,7 +102,7 @@ impl PolicySelector {
         if self.strategies.update(now) {
             self.busy_nanos.clear();
         }
-        if now.ms_since(self.load.started) >= STRATEGY_WINDOW_MS {
+        if now.ms_since(self.load.started) >= STRATEGY_WINDOW_MS.get() {
             let load = std::mem::replace(&mut self.load, Load { started: now, ..Load::default() });
             if !self.is_sharing_pinned {
                 let percent = if self.shares_wal { 100 } else { SHARED_WAL_RETURN_PERCENT };
@@ -118,13 +119,14 @@ mod tests {
 
     /// Lets two shards commit this share of the bytes for one window, while the host uses that share of its time.
     fn shares_after(selector: &mut PolicySelector, bytes_percent: u64, time_percent: u64) -> bool {
-        let bytes = SHARED_WAL_BYTES_PER_MS_MAX * STRATEGY_WINDOW_MS * bytes_percent / 100;
+        let bytes =
+            SHARED_WAL_BYTES_PER_MS_MAX.get() * STRATEGY_WINDOW_MS.get() * bytes_percent / 100;
         for shard in 0..2 {
             selector.add(shard, Work { committed_bytes: bytes / 2, ..Work::default() });
         }
-        let nanos_max = STRATEGY_WINDOW_MS * 10_000 * SHARED_WAL_HOST_PERCENT_MAX;
+        let nanos_max = STRATEGY_WINDOW_MS.get() * 10_000 * SHARED_WAL_HOST_PERCENT_MAX;
         selector.add_working_time(nanos_max * time_percent / 100);
-        selector.update(selector.load.started.plus_ms(STRATEGY_WINDOW_MS)).shares_wal
+        selector.update(selector.load.started.plus_ms(STRATEGY_WINDOW_MS.get())).shares_wal
     }
 
     #[test]
@@ -151,7 +153,7 @@ mod tests {
 
     #[test]
     fn strategies_are_tried_if_one_shard_is_always_busy_but_not_if_all_take_turns() {
-        let window_nanos = STRATEGY_WINDOW_MS * 1_000_000;
+        let window_nanos = STRATEGY_WINDOW_MS.get() * 1_000_000;
         for (shards, expected) in [(1, CommitStrategy::Direct), (8, CommitStrategy::Wal)] {
             let mut selector = PolicySelector::new(None, None);
             for shard in (0..shards).cycle().take(8) {

@@ -6,10 +6,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use millrace_formats::types::{Nanos, TopicPartition};
+
 use super::shared_wal::CommitMessage;
 use crate::shard::event::{Effect, Event, Job};
 use crate::shard::pending::PendingAppends;
-use crate::types::{Nanos, TopicPartition};
 
 /// When an append reached each stage. The times never decrease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use millrace_base::limits::MIXED_TURNS;
+use millrace_formats::types::ShardId;
+
 use super::write_path::Arrival;
-use crate::limits::MIXED_TURNS;
-use crate::types::ShardId;
 
 /// The partitions of a shard that wait for a direct write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,13 +1,14 @@
 //! The part of a shard in the verification of transactional writes. `partition::producers` has the rules.
 
-use crate::group::GroupError;
-use crate::group::call::{TxnOffsetCommitCall, TxnOffsetCommitError};
+use millrace_coordinators::group::GroupError;
+use millrace_coordinators::group::call::{TxnOffsetCommitCall, TxnOffsetCommitError};
+use millrace_formats::types::{Clock, TopicPartition, Verification};
+
 use crate::partition::AppendError;
 use crate::partition::producers::{ProducerError, TransactionalWrite};
 use crate::shard::Shard;
 use crate::shard::call::{BeginVerification, ReadError};
 use crate::shard::query::QueryKind;
-use crate::types::{Clock, TopicPartition, Verification};
 
 pub(in crate::shard) const VERIFICATIONS: QueryKind<
     BeginVerification,

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use millrace_formats::types::{LogId, Nanos, ShardId, TopicPartition};
+
 use super::CommitPipeline;
 use super::shared_wal::CommitMessage;
 use super::shared_wal::guest::LogEnds;
@@ -10,7 +12,6 @@ use crate::partition::append::Clock;
 use crate::partition::commit::WalRange;
 use crate::shard::event::{Commit, Effect, Job, StorageError, WalWrite};
 use crate::shard::{PartitionState, Shard};
-use crate::types::{LogId, Nanos, ShardId, TopicPartition};
 use crate::wal::entry::{EntryBuilder, EntrySize, RedoRange};
 use crate::wal::part::EntryPart;
 

@@ -1,11 +1,12 @@
 //! The files of the write-ahead log: creates new ones as the disk allows, and frees old ones for reuse.
 
+use millrace_base::limits::{FULL_DISK_RETRY_MS, RECLAIM_FLUSHES_MAX, WAL_GROWTH_HOLD_MS};
+use millrace_formats::types::{LogId, Nanos, Offset, TopicPartition, Uuid};
+
 use super::CommitPipeline;
-use crate::limits::{FULL_DISK_RETRY_MS, RECLAIM_FLUSHES_MAX, WAL_GROWTH_HOLD_MS};
 use crate::log::wal_identity::progress_key;
 use crate::shard::Shard;
 use crate::shard::event::{Effect, Job, StorageError};
-use crate::types::{LogId, Nanos, Offset, TopicPartition, Uuid};
 use crate::wal::allocator::WalFileId;
 
 /// Whether the write-ahead log may take more disk space.

@@ -7,15 +7,16 @@
 
 use std::collections::BTreeSet;
 
-use super::commit_strategy::CommitStrategy;
-use super::policy::Work;
-use super::turns::TurnClaim;
-use crate::limits::{
+use millrace_base::limits::{
     BUSY_DISK_WRITES, DIRECT_APPEND_BYTES_MAX, DIRECT_APPEND_BYTES_MIN, MIXED_BYTES_PER_WRITE,
     MIXED_DEFICIT_BYTES_MAX, SMALL_APPENDS_EXPECTED_MS,
 };
+use millrace_formats::types::{Nanos, TopicPartition};
+
+use super::commit_strategy::CommitStrategy;
+use super::policy::Work;
+use super::turns::TurnClaim;
 use crate::partition::Partition;
-use crate::types::{Nanos, TopicPartition};
 
 /// Orders partitions by their oldest append that is not part of a commit. It is close to the monotonic time in nanoseconds.
 pub(super) type Arrival = u64;
@@ -28,8 +29,8 @@ impl TurnEnd {
     /// Whether the turn includes a partition. The rest of the last request joins it, so that its client waits
     /// for fewer turns, except for writes that are still small. Those of followers do not grow, because they fetch nothing meanwhile.
     pub fn includes<W>(self, arrival: Arrival, partition: &Partition<W>) -> bool {
-        let is_grown =
-            partition.unscheduled_bytes() >= MIXED_BYTES_PER_WRITE / 2 || !partition.is_leader();
+        let is_grown = partition.unscheduled_bytes() >= MIXED_BYTES_PER_WRITE.get() / 2
+            || !partition.is_leader();
         Self(arrival, partition.id) <= self || (arrival == self.0 && is_grown)
     }
 }
@@ -71,9 +72,9 @@ impl WritePath {
     /// If at least this many bytes of a partition are to be committed, they go directly to the segment.
     pub fn direct_append_bytes(&self) -> u64 {
         if self.prefers_direct() && !self.is_over_budget() {
-            DIRECT_APPEND_BYTES_MIN
+            DIRECT_APPEND_BYTES_MIN.get()
         } else {
-            DIRECT_APPEND_BYTES_MAX
+            DIRECT_APPEND_BYTES_MAX.get()
         }
     }
 
@@ -108,13 +109,14 @@ impl WritePath {
 
     /// Whether the direct writes of the mixed strategy have been too small on average, so that the next commit uses the log.
     fn is_over_budget(&self) -> bool {
-        self.is_serial() && self.deficit_bytes > MIXED_DEFICIT_BYTES_MAX
+        self.is_serial() && self.deficit_bytes > MIXED_DEFICIT_BYTES_MAX.get()
     }
 
     /// The joint commit writes this many bytes to a segment.
     pub fn direct_write_started(&mut self, bytes: u64) {
         if self.is_serial() {
-            self.deficit_bytes = (self.deficit_bytes + MIXED_BYTES_PER_WRITE).saturating_sub(bytes);
+            self.deficit_bytes =
+                (self.deficit_bytes + MIXED_BYTES_PER_WRITE.get()).saturating_sub(bytes);
         }
     }
 
@@ -131,13 +133,13 @@ impl WritePath {
     /// Whether large writes would probably delay a joint commit.
     pub fn expects_small_appends(&self, now: Nanos) -> bool {
         self.started.is_some()
-            || self.ended.is_some_and(|ended| now.ms_since(ended) < SMALL_APPENDS_EXPECTED_MS)
+            || self.ended.is_some_and(|ended| now.ms_since(ended) < SMALL_APPENDS_EXPECTED_MS.get())
     }
 
     /// This many bytes of a partition are being committed on their own.
     pub fn separate_write_started(&mut self, id: TopicPartition, bytes: u64) {
         // Smaller writes start at any time, so large ones could wait for them forever.
-        if bytes >= DIRECT_APPEND_BYTES_MAX {
+        if bytes >= DIRECT_APPEND_BYTES_MAX.get() {
             self.separate.insert(id);
         }
         self.work.committed_bytes += bytes;
@@ -152,7 +154,7 @@ impl WritePath {
     pub fn joint_write_started(&mut self, now: Nanos, bytes: u64) {
         self.started.get_or_insert(now);
         self.work.committed_bytes += bytes;
-        if bytes >= DIRECT_APPEND_BYTES_MIN {
+        if bytes >= DIRECT_APPEND_BYTES_MIN.get() {
             self.work.medium_bytes += bytes;
         }
     }
@@ -173,12 +175,13 @@ impl WritePath {
 
 #[cfg(test)]
 mod tests {
+    use millrace_formats::types::Uuid;
+
     use super::*;
-    use crate::types::Uuid;
 
     #[test]
     fn small_writes_that_bypass_a_full_log_do_not_delay_large_ones() {
-        for (bytes, delays) in [(100, false), (DIRECT_APPEND_BYTES_MAX, true)] {
+        for (bytes, delays) in [(100, false), (DIRECT_APPEND_BYTES_MAX.get(), true)] {
             let mut path = WritePath::default();
             for partition in 0..100 {
                 path.separate_write_started(TopicPartition { topic_id: Uuid(7), partition }, bytes);

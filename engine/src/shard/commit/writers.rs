@@ -2,8 +2,8 @@
 //!
 //! Cold reads give way to commits. A share group that works off a backlog causes a commit with each fetch, so it would give way to itself.
 
-use crate::metadata::controller::topic_name::SHARE_GROUP_STATE;
-use crate::types::Nanos;
+use millrace_formats::types::Nanos;
+use millrace_metadata::controller::topic_name::SHARE_GROUP_STATE;
 
 /// Long enough for the commit of an append on a slow disk.
 const QUIET_MS: u64 = 200;

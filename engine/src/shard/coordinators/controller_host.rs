@@ -8,20 +8,20 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use millrace_coordinators::coordinator::to_batch;
 use millrace_formats::splitmix::SplitMix64;
+use millrace_formats::types::{Offset, TopicPartition, Uuid};
+use millrace_metadata::MetadataImage;
+use millrace_metadata::controller::{Controller, ControllerCall, ControllerReply};
+use millrace_metadata::delta::MetadataUpdate;
+use millrace_metadata::shard_assignments::ShardAssignments;
+use millrace_metadata::snapshot_schedule::SnapshotSchedule;
 
-use crate::coordinator::to_batch;
-use crate::metadata::MetadataImage;
-use crate::metadata::controller::{Controller, ControllerCall, ControllerReply};
-use crate::metadata::delta::MetadataUpdate;
-use crate::metadata::shard_assignments::ShardAssignments;
-use crate::metadata::snapshot_schedule::SnapshotSchedule;
 use crate::partition::Partition;
 use crate::partition::append::Clock;
 use crate::shard::call::{LogDirOffline, ReplyTo};
 use crate::shard::event::{Effect, Job, MetadataSnapshot, StorageError};
 use crate::shard::{PartitionState, PendingAppend, Shard};
-use crate::types::{Offset, TopicPartition, Uuid};
 
 /// The only partition of the metadata log.
 pub const METADATA_PARTITION: TopicPartition =

@@ -1,18 +1,19 @@
 //! The kinds of coordinators, and the topic that has the logs of each.
 
-use crate::coordinator::{Coordinator, CoordinatorRuntime, LoadId};
-use crate::group::GroupCoordinator;
-use crate::metadata::controller::topic_name::{
+use millrace_coordinators::coordinator::{Coordinator, CoordinatorRuntime, LoadId};
+use millrace_coordinators::group::GroupCoordinator;
+use millrace_coordinators::share::coordinator::ShareCoordinator;
+use millrace_coordinators::transaction::TransactionCoordinator;
+use millrace_formats::types::TopicPartition;
+use millrace_metadata::controller::topic_name::{
     CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE,
 };
+
 use crate::shard::ShardSettings;
 use crate::shard::call::{
     CallGroup, CallShare, CallTransaction, Caller, CoordinatorError, ReplyTo,
 };
 use crate::shard::event::Effect;
-use crate::share::coordinator::ShareCoordinator;
-use crate::transaction::TransactionCoordinator;
-use crate::types::TopicPartition;
 
 /// The group coordinators of a shard.
 pub type GroupCoordinators = CoordinatorRuntime<GroupCoordinator>;

@@ -5,21 +5,22 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::metadata::MetadataImage;
-use crate::metadata::broker_config::BrokerOverrides;
-use crate::metadata::controller::ControllerCall;
-use crate::metadata::controller::call::AssignLogDir;
-use crate::metadata::dir_assignments::DirAssignments;
-use crate::metadata::image::Provenance;
-use crate::metadata::preferred_dirs::PreferLogDir;
-use crate::metadata::snapshot_schedule::SnapshotSchedule;
+use millrace_base::typed_call::TypedCall;
+use millrace_formats::record::control::ControlRecord;
+use millrace_formats::types::{NodeId, Offset};
+use millrace_metadata::MetadataImage;
+use millrace_metadata::broker_config::BrokerOverrides;
+use millrace_metadata::controller::ControllerCall;
+use millrace_metadata::controller::call::AssignLogDir;
+use millrace_metadata::dir_assignments::DirAssignments;
+use millrace_metadata::image::Provenance;
+use millrace_metadata::preferred_dirs::PreferLogDir;
+use millrace_metadata::snapshot_schedule::SnapshotSchedule;
+
 use crate::partition::append::Clock;
-use crate::record::control::ControlRecord;
 use crate::shard::Shard;
 use crate::shard::call::{CommitMetadata, ReplyTo, WithdrawReplicas};
 use crate::shard::event::{Effect, Job, MetadataSnapshot};
-use crate::typed_call::TypedCall;
-use crate::types::{NodeId, Offset};
 
 /// What shard 0 knows about the metadata of the cluster.
 #[derive(Debug)]

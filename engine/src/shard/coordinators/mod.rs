@@ -9,27 +9,27 @@ use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use bytes::Bytes;
-
 pub use kinds::GroupCoordinators;
 use kinds::{Kind, Runtimes, each_runtime, update_runtimes};
-
-use crate::coordinator::{
+use millrace_base::inject_fault;
+use millrace_coordinators::coordinator::{
     Coordinator, CoordinatorRuntime, LoadId, Operation, SendError, SendId, Token,
 };
-use crate::group::{GroupCall, GroupCoordinator, GroupReply};
-use crate::metadata::controller::topic_name::CONSUMER_OFFSETS;
-use crate::metadata::delta::MetadataDelta;
+use millrace_coordinators::group::{GroupCall, GroupCoordinator, GroupReply};
+use millrace_coordinators::share::coordinator::ShareCoordinator;
+use millrace_coordinators::transaction::{TransactionCoordinator, TransactionStats};
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::record::control::EndTransactionMarker;
+use millrace_formats::types::{Clock, Nanos, ShardId, TopicPartition};
+use millrace_metadata::controller::topic_name::CONSUMER_OFFSETS;
+use millrace_metadata::delta::MetadataDelta;
+
 use crate::partition::Partition;
 use crate::partition::append::produce_rules;
-use crate::record::batch::BatchHeader;
-use crate::record::control::EndTransactionMarker;
 use crate::shard::call::{CallGroup, Caller, CoordinatorError};
 use crate::shard::event::{Effect, Job, StorageError};
 use crate::shard::opening::QueuedItem;
 use crate::shard::{PartitionState, PendingAppend, Shard};
-use crate::share::coordinator::ShareCoordinator;
-use crate::transaction::{TransactionCoordinator, TransactionStats};
-use crate::types::{Clock, Nanos, ShardId, TopicPartition};
 
 /// The coordinators of a shard. Other parts of the shard tell them about partitions, and do not know their kinds.
 #[derive(Debug, Default)]

@@ -1,9 +1,10 @@
 //! What a shard publishes of its logs, so that readers call it only if there is something to read.
 
+use millrace_formats::types::{LeaderEpoch, Offset, ShardId, TopicPartition};
+
 use crate::partition::Partition;
 use crate::shard::call::{Isolation, ReadError, ReadItem, ReadPart};
 use crate::shard::{PartitionState, Shard};
-use crate::types::{LeaderEpoch, Offset, ShardId, TopicPartition};
 
 /// The kinds of reader. They are woken by different changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

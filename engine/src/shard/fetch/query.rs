@@ -1,5 +1,8 @@
 //! Queries about partitions that are not reads of their records.
 
+use millrace_base::typed_call::TypedCall;
+use millrace_formats::types::{LeaderEpoch, Offset, TopicPartition};
+
 use crate::partition::Partition;
 use crate::partition::append::Clock;
 use crate::partition::find::OffsetLookup;
@@ -13,8 +16,6 @@ use crate::shard::call::{
 use crate::shard::event::{Effect, Job, StorageError};
 use crate::shard::opening::QueuedItem;
 use crate::shard::pending::{CallItem, PendingCalls, PendingQueries};
-use crate::typed_call::TypedCall;
-use crate::types::{LeaderEpoch, Offset, TopicPartition};
 
 /// The result of a search by time without a match. `is_lagging` means that committed records may not have been visible.
 fn not_found(is_lagging: bool) -> Result<OffsetAndTimestamp, ReadError> {

@@ -1,22 +1,22 @@
 //! Reads. Records in memory are returned at once; others are read from segment files by a job.
 
 use bytes::Bytes;
+use millrace_base::limits::{CHUNK_BYTES, COPIED_SLICE_DIVISOR, READ_BYTES_MAX};
+use millrace_formats::record::batches::whole_batches;
+use millrace_formats::types::{Offset, TopicPartition};
 
 use super::log_state::Audience;
-use crate::limits::{CHUNK_BYTES, COPIED_SLICE_DIVISOR, READ_BYTES_MAX};
 use crate::log::transaction_index::{AbortedTransaction, sort_by_marker};
 use crate::partition::Partition;
 use crate::partition::append::Clock;
 use crate::partition::epochs::EpochEnd;
 use crate::partition::find::{DiskRead, Found};
 use crate::partition::offsets::LogOffsets;
-use crate::record::batches::whole_batches;
 use crate::shard::call::{Isolation, Read, ReadError, ReadItem, ReadPart, Reader, ReplyTo};
 use crate::shard::event::{DiskRecords, Effect, Job, StorageError};
 use crate::shard::pending::CallItem;
 use crate::shard::tiering::RemoteRead;
 use crate::shard::{PartitionState, Shard};
-use crate::types::{Offset, TopicPartition};
 
 /// An item of a read whose records are being read from disk.
 #[derive(Debug)]
@@ -155,7 +155,7 @@ impl Shard {
         }
         match found? {
             Found::Memory { records, next_offset } => {
-                part.set_records(records, next_offset, CHUNK_BYTES);
+                part.set_records(records, next_offset, CHUNK_BYTES.get());
                 if isolation == Isolation::Committed {
                     part.set_aborted(&partition.recently_aborted(item.offset..next_offset));
                 }
@@ -211,7 +211,7 @@ impl Shard {
             }
             Ok(DiskRecords { slices, next_offset, mut aborted }) => {
                 read.part.is_from_disk = true;
-                read.part.set_records(slices, next_offset, READ_BYTES_MAX);
+                read.part.set_records(slices, next_offset, READ_BYTES_MAX.get());
                 aborted.append(&mut read.aborted);
                 sort_by_marker(&mut aborted);
                 read.part.set_aborted(&aborted);

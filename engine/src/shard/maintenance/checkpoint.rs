@@ -11,16 +11,17 @@
 
 use std::sync::Arc;
 
-use crate::limits::{
+use millrace_base::limits::{
     CHECKPOINT_INTERVAL_MS_MIN, SEGMENT_CHECKPOINT_INTERVAL_BYTES, SEGMENT_CHECKPOINTS_BYTES_MAX,
 };
+use millrace_formats::types::{LogId, Nanos};
+
 use crate::log::offset_checkpoint::LogOffsets;
 use crate::partition::append::Clock;
 use crate::partition::segment_checkpoint;
 use crate::shard::controller_host::METADATA_PARTITION;
 use crate::shard::event::{CheckpointFile, Effect, Job, StorageError};
 use crate::shard::{PartitionState, Shard};
-use crate::types::{LogId, Nanos};
 
 /// The file has a line for each partition. With many of them, new logs are collected for a while, at this number per millisecond.
 const PARTITIONS_PER_MS: u64 = 10;
@@ -99,7 +100,8 @@ impl Checkpointing {
     /// `bytes` were written to segments.
     pub fn written(&mut self, bytes: u64) {
         self.bytes_since_segment_checkpoint += bytes;
-        self.is_urgent |= self.bytes_since_segment_checkpoint >= SEGMENT_CHECKPOINT_INTERVAL_BYTES;
+        self.is_urgent |=
+            self.bytes_since_segment_checkpoint >= SEGMENT_CHECKPOINT_INTERVAL_BYTES.get();
     }
 
     /// Recovery read `bytes` behind a segment checkpoint. The next recovery should not have to.
@@ -198,7 +200,7 @@ impl Shard {
             now.monotonic.ms_since(last_segment_checkpoint) >= interval_ms
         });
         if bytes_since_segment_checkpoint == 0
-            || (!is_old && bytes_since_segment_checkpoint < SEGMENT_CHECKPOINT_INTERVAL_BYTES)
+            || (!is_old && bytes_since_segment_checkpoint < SEGMENT_CHECKPOINT_INTERVAL_BYTES.get())
         {
             return;
         }

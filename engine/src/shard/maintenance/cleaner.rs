@@ -5,8 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::compaction::settings::CleaningLimits;
-use crate::limits::CLEANER_BACKOFF_MS_MIN;
+use millrace_base::limits::CLEANER_BACKOFF_MS_MIN;
+use millrace_formats::types::{LogId, Nanos, Offset, TimestampMs, TopicPartition};
+use millrace_metadata::cleaner_settings::CleaningLimits;
+
 use crate::log::offset_checkpoint::LogOffsets;
 use crate::log::segment::SealedSegment;
 use crate::partition::append::Clock;
@@ -15,7 +17,6 @@ use crate::shard::event::{
     CheckpointFile, Compaction, CompactionSummary, Effect, Job, StorageError,
 };
 use crate::shard::{PartitionState, Shard, ShardSettings};
-use crate::types::{LogId, Nanos, Offset, TimestampMs, TopicPartition};
 
 /// The log cleaner of a shard.
 #[derive(Debug, Default)]

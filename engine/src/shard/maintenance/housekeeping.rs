@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use crate::limits::{IDLE_FREE_BYTES, IDLE_MS, ROLLED_SEGMENT_CHECK_MS};
+use millrace_base::limits::{IDLE_FREE_BYTES, IDLE_MS, ROLLED_SEGMENT_CHECK_MS};
+use millrace_formats::types::{LogId, Nanos, Offset, TopicPartition};
+
 use crate::partition::append::Clock;
 use crate::shard::commit::flush::flush_and_trim;
 use crate::shard::event::{Effect, Job};
 use crate::shard::tiering::TieredLogs;
 use crate::shard::timers::{Deadline, Timer};
 use crate::shard::{PartitionState, Shard};
-use crate::types::{LogId, Nanos, Offset, TopicPartition};
 
 /// An offset of a log, and the name of its topic.
 pub type NamedOffset = (Arc<str>, LogId, Offset);

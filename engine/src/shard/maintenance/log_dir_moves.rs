@@ -9,10 +9,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use millrace_base::limits::MOVE_TAIL_BYTES_MAX;
+use millrace_formats::types::{LogId, Offset, ShardId, TopicPartition};
+use millrace_metadata::delta::PartitionOfTopic;
 
-use crate::limits::MOVE_TAIL_BYTES_MAX;
 use crate::log::segment::SealedSegment;
-use crate::metadata::delta::PartitionOfTopic;
 use crate::partition::append::Clock;
 use crate::shard::call::ReplyTo;
 use crate::shard::commit::flush::flush_and_trim;
@@ -20,7 +21,6 @@ use crate::shard::event::Effect;
 use crate::shard::opening::QueuedItem;
 use crate::shard::partitions::removal::Evidence;
 use crate::shard::{PartitionState, Shard};
-use crate::types::{LogId, Offset, ShardId, TopicPartition};
 
 /// Moves a partition to a log directory. If the partition is there already, its current move is cancelled.
 #[derive(Debug)]
@@ -303,7 +303,7 @@ impl Shard {
             return MoveStep::Finish(Box::new(self.closed_log(id)));
         }
         if !is_closed && partition.open_segments().count() == 1 {
-            if partition.active().bytes() > MOVE_TAIL_BYTES_MAX {
+            if partition.active().bytes() > MOVE_TAIL_BYTES_MAX.get() {
                 partition.roll();
             } else {
                 moving.is_closed = true;

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use millrace_formats::types::{Nanos, TimestampMs};
+
 use crate::partition::append::Clock;
 use crate::shard::event::{Effect, Job, ScrubLog, ScrubSummary};
 use crate::shard::{PartitionState, Shard};
-use crate::types::{Nanos, TimestampMs};
 
 /// When and how fast to verify sealed segments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

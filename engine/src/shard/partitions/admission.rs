@@ -1,8 +1,9 @@
 //! Decides whether the log of a partition may grow. Appends of clients and records of leaders follow the same rules.
 
+use millrace_formats::types::TopicPartition;
+
 use crate::partition::Partition;
 use crate::shard::Shard;
-use crate::types::TopicPartition;
 
 /// Why a partition takes no records at the moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::limits::FULL_DISK_RETRY_MS;
+use millrace_base::limits::FULL_DISK_RETRY_MS;
+use millrace_formats::types::{Nanos, TopicPartition};
+
 use crate::partition::append::Clock;
 use crate::shard::event::Effect;
 use crate::shard::{PartitionState, Shard};
-use crate::types::{Nanos, TopicPartition};
 
 /// The partitions whose last write found the disk full.
 #[derive(Debug, Default)]

@@ -1,9 +1,10 @@
 //! Log start offsets that differ from the base offset of their first segment, so that only a checkpoint file can restore them.
 
+use millrace_formats::types::{LogId, Offset, TopicPartition};
+
 use crate::log::offset_checkpoint::LogOffsets;
 use crate::partition::Partition;
 use crate::shard::event::{CheckpointFile, Effect, Job};
-use crate::types::{LogId, Offset, TopicPartition};
 
 /// The log start offsets of a shard's partitions.
 #[derive(Debug)]

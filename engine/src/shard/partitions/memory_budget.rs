@@ -3,11 +3,12 @@
 
 use std::collections::BTreeSet;
 
-use crate::limits::{MEMORY_RECLAIM_FLUSHES, MEMORY_RECLAIM_FLUSHES_MAX, TAIL_CACHE_BYTES};
+use millrace_base::limits::{MEMORY_RECLAIM_FLUSHES, MEMORY_RECLAIM_FLUSHES_MAX, TAIL_CACHE_BYTES};
+use millrace_formats::types::{Nanos, TopicPartition};
+
 use crate::partition::Partition;
 use crate::shard::event::Effect;
 use crate::shard::{PartitionState, Shard};
-use crate::types::{Nanos, TopicPartition};
 
 /// Accounts for the memory of the tails of all open partitions. Every change of a tail's size goes through it.
 #[derive(Debug, Default)]
@@ -97,7 +98,7 @@ impl Shard {
     /// write records that only memory and the write-ahead log hold. Commits wait for the same disk, so it writes only a few partitions
     /// at a time unless memory is nearly full.
     pub(in crate::shard) fn reclaim_memory(&mut self, effects: &mut Vec<Effect>) {
-        for keep in [TAIL_CACHE_BYTES, 0] {
+        for keep in [TAIL_CACHE_BYTES.get(), 0] {
             if !self.is_reclaiming_memory() {
                 return;
             }
@@ -135,7 +136,7 @@ impl Shard {
         if let Some(PartitionState::Open(partition)) = self.partitions.get_mut(&id)
             && (is_short || !partition.has_readers(now))
         {
-            let keep = TAIL_CACHE_BYTES.max(partition.active().uncached_bytes());
+            let keep = TAIL_CACHE_BYTES.get().max(partition.active().uncached_bytes());
             self.memory.release(partition, keep);
         }
     }

@@ -5,11 +5,12 @@
 
 use std::fmt;
 
+use millrace_formats::types::TopicPartition;
+
 use crate::partition::append::Clock;
 use crate::shard::append::QueuedAppend;
 use crate::shard::event::Effect;
 use crate::shard::{PartitionState, Shard};
-use crate::types::TopicPartition;
 
 type RunItem = dyn FnOnce(&mut Shard, Clock, &mut Vec<Effect>);
 

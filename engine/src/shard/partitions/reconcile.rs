@@ -4,23 +4,24 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use millrace_formats::types::{LogId, TopicPartition};
+use millrace_metadata::broker_config::{BrokerOverrides, RETENTION_SUSPENDED};
+use millrace_metadata::configs::ResourceKind;
+use millrace_metadata::controller::topic_name::{REMOTE_LOG_METADATA, SHARE_GROUP_STATE, can_tier};
+use millrace_metadata::delta::{MetadataDelta, MetadataUpdate, PartitionOfTopic};
+use millrace_metadata::support::topic_refusal;
+use millrace_metadata::topic_config::{CleanupPolicy, TopicConfig};
+use millrace_metadata::topics::{PartitionImage, TopicImage};
+
 use super::removal::suspend_retention;
 use crate::log::file_names::{directory_name, is_internal_topic};
 use crate::log::offset_checkpoint::{LogOffsets, merge_offsets};
-use crate::metadata::broker_config::{BrokerOverrides, RETENTION_SUSPENDED};
-use crate::metadata::configs::ResourceKind;
-use crate::metadata::controller::topic_name::{REMOTE_LOG_METADATA, SHARE_GROUP_STATE, can_tier};
-use crate::metadata::delta::{MetadataDelta, MetadataUpdate, PartitionOfTopic};
-use crate::metadata::support::topic_refusal;
-use crate::metadata::topics::{PartitionImage, TopicImage};
 use crate::partition::append::Clock;
 use crate::partition::{Partition, RecoveredLog};
 use crate::shard::call::{ApplyMetadata, ReplyTo};
 use crate::shard::event::{Effect, Job, Open, StorageError};
 use crate::shard::tiering::{TieredLogs, records_uploads};
 use crate::shard::{PartitionState, Shard};
-use crate::topic_config::{CleanupPolicy, TopicConfig};
-use crate::types::{LogId, TopicPartition};
 
 impl Shard {
     pub(in crate::shard) fn on_apply_metadata(

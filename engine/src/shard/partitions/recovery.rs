@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use millrace_formats::types::TopicPartition;
+
 use super::running_opens::RunningOpens;
 use crate::partition::segment_checkpoint::SegmentCheckpoint;
 use crate::shard::call::{AwaitRecovery, RecoveryResult, ReplyTo};
 use crate::shard::event::Effect;
 use crate::shard::{PartitionState, Shard};
-use crate::types::TopicPartition;
 use crate::wal::replay::RedoByPartition;
 
 /// The state of the recovery after a start.

@@ -1,17 +1,19 @@
 //! Decides whether the records that leave a shard are deleted or quarantined. Deleting needs positive evidence
 //! (`docs/internals/deletions.md`).
 
+use millrace_base::inject_fault;
+use millrace_formats::types::TopicPartition;
+use millrace_metadata::delta::{MetadataDelta, PartitionOfTopic};
+use millrace_metadata::image::Provenance;
+use millrace_metadata::topic_config::TopicConfig;
+use millrace_metadata::topics::PartitionImage;
+
 use crate::log::quarantine_note::QuarantineNote;
-use crate::metadata::delta::{MetadataDelta, PartitionOfTopic};
-use crate::metadata::image::Provenance;
-use crate::metadata::topics::PartitionImage;
 use crate::partition::append::Clock;
 use crate::partition::{AppendError, Partition};
 use crate::shard::call::{ApplyMetadata, ReplyTo};
 use crate::shard::event::{Effect, Job, Quarantine, StorageError, Truncation};
 use crate::shard::{PartitionState, Shard};
-use crate::topic_config::TopicConfig;
-use crate::types::TopicPartition;
 use crate::wal::replay::RedoRecord;
 
 /// Why the records of a replica are not needed any more.

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-use crate::types::TopicPartition;
+use millrace_formats::types::TopicPartition;
 
 /// The jobs that have not ended, by partition.
 #[derive(Debug, Default)]

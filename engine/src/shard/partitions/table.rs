@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::{Entry, IterMut};
 use std::ops::Deref;
 
-use crate::types::TopicPartition;
+use millrace_formats::types::TopicPartition;
 
 #[derive(Debug)]
 pub(in crate::shard) struct PartitionTable<T> {

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use millrace_formats::types::{Offset, TopicPartition};
+
 use super::opening::QueuedItem;
 use super::removal::{may_lose_records, unwritten_records};
 use crate::partition::acks::PendingAcks;
@@ -11,7 +13,6 @@ use crate::partition::{AppendError, Partition};
 use crate::shard::call::{ReplyTo, TruncateLog, TruncationError};
 use crate::shard::event::{Effect, Truncation};
 use crate::shard::{PartitionState, PendingAppend, Shard};
-use crate::types::{Offset, TopicPartition};
 
 /// Truncations in progress, by partition.
 #[derive(Debug, Default)]

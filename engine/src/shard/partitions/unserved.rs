@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use millrace_formats::types::TopicPartition;
+
 use crate::shard::Shard;
-use crate::types::TopicPartition;
 
 /// Does not include the partitions of offline log directories, which the broker reports to controllers and clients.
 #[derive(Debug)]

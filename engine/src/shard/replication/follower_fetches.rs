@@ -6,8 +6,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use millrace_formats::types::{Nanos, NodeId};
+
 use crate::shard::{PartitionState, Shard};
-use crate::types::{Nanos, NodeId};
 
 /// A prime. If two ids share a slot, a silent follower leaves the in-sync replicas up to `replica.lag.time.max.ms` later.
 const SLOTS: usize = 1021;

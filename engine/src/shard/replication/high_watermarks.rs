@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use millrace_formats::types::{Clock, Generation, LogId, Offset, TopicPartition};
+use millrace_metadata::topics::PartitionImage;
+
 use crate::log::offset_checkpoint::LogOffsets;
-use crate::metadata::topics::PartitionImage;
 use crate::shard::event::{CheckpointFile, Effect, Job};
 use crate::shard::{PartitionState, Shard};
-use crate::types::{Clock, Generation, LogId, Offset, TopicPartition};
 
 impl Shard {
     /// The high watermark with which a partition is opened.

@@ -7,15 +7,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::limits::APPEND_TIMEOUT_CHECK_MS;
-use crate::metadata::MetadataImage;
+use millrace_base::limits::APPEND_TIMEOUT_CHECK_MS;
+use millrace_formats::types::{LeaderEpoch, Nanos, NodeId, TopicPartition};
+use millrace_metadata::MetadataImage;
+
 use crate::partition::append::Clock;
 use crate::partition::in_sync::{Follower, FollowerFetch};
 use crate::partition::{AppendError, Partition};
 use crate::shard::call::{Acks, FollowerId, ReadError, ReadItem, ReadPart, ReplyTo};
 use crate::shard::event::Effect;
 use crate::shard::{PartitionState, PendingAppend, Shard};
-use crate::types::{LeaderEpoch, Nanos, NodeId, TopicPartition};
 
 /// Waits until there are changes of in-sync replicas to propose to the controller.
 #[derive(Debug, Clone, Copy)]

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use crate::metadata::configs::{Configs, ResourceKind};
-use crate::metadata::delta::{MetadataDelta, PartitionOfTopic};
-use crate::metadata::support::topic_refusal;
-use crate::metadata::topics::{NO_LEADER, PartitionImage};
+use millrace_metadata::configs::{Configs, ResourceKind};
+use millrace_metadata::delta::{MetadataDelta, PartitionOfTopic};
+use millrace_metadata::support::topic_refusal;
+use millrace_metadata::topics::{NO_LEADER, PartitionImage};
+
 use crate::partition::AppendError;
 use crate::partition::append::Clock;
 use crate::partition::role::{Leadership, RoleChange};

@@ -1,9 +1,10 @@
 //! Describes the logs of partitions without a leader, for the controller's election.
 
-use crate::metadata::log_summary::{LogReport, LogSummary, SUMMARY_EPOCHS_MAX};
+use millrace_formats::types::{LeaderEpoch, TopicPartition};
+use millrace_metadata::log_summary::{LogReport, LogSummary, SUMMARY_EPOCHS_MAX};
+
 use crate::partition::Partition;
 use crate::shard::Shard;
-use crate::types::{LeaderEpoch, TopicPartition};
 
 /// Asks for the logs of these partitions, each of which has no leader in this epoch.
 #[derive(Debug)]

@@ -17,10 +17,12 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use millrace_base::inject_fault;
+use millrace_base::limits::CATCH_UP_UNWRITTEN_BYTES_MAX;
+use millrace_formats::types::{LeaderEpoch, Nanos, NodeId, Offset, TopicPartition};
+use millrace_metadata::topics::NO_LEADER;
 
-use crate::limits::CATCH_UP_UNWRITTEN_BYTES_MAX;
 use crate::log::offset_checkpoint::LogOffsets;
-use crate::metadata::topics::NO_LEADER;
 use crate::partition::AppendError;
 use crate::partition::append::Clock;
 use crate::partition::replication::{Appended, LogObstacle, ReplicaPosition, ReplicationError};
@@ -31,7 +33,6 @@ use crate::shard::pending::CallItem;
 use crate::shard::query::QueryKind;
 use crate::shard::tiering::Rebuild;
 use crate::shard::{PartitionState, PendingAppend, Shard};
-use crate::types::{LeaderEpoch, Nanos, NodeId, Offset, TopicPartition};
 
 /// Applies what was fetched from leaders.
 #[derive(Debug)]
@@ -370,7 +371,7 @@ impl Shard {
         if end <= partition.offsets.durable()
             || (partition.is_catching_up()
                 && has_memory
-                && partition.unwritten_bytes() <= CATCH_UP_UNWRITTEN_BYTES_MAX)
+                && partition.unwritten_bytes() <= CATCH_UP_UNWRITTEN_BYTES_MAX.get())
             || inject_fault!(ReplicateBeforeFlush)
         {
             return Some(Ok(partition.replica_position(end)));

@@ -5,12 +5,13 @@
 
 use std::collections::BTreeMap;
 
+use millrace_formats::types::{Clock, Nanos, Offset, TopicPartition};
+
 use crate::shard::Shard;
 use crate::shard::call::{DeleteRecordsItem, ReadError};
 use crate::shard::event::Effect;
 use crate::shard::pending::CallItem;
 use crate::shard::query::DELETE_RECORDS;
-use crate::types::{Clock, Nanos, Offset, TopicPartition};
 
 /// The deletions of a shard that wait for followers.
 #[derive(Debug, Default)]

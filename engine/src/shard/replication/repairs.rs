@@ -3,6 +3,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use millrace_formats::types::{Offset, TopicPartition};
+
 use crate::log::index::IndexRules;
 use crate::log::segment::SealedSegment;
 use crate::partition::append::{Clock, index_rules};
@@ -11,7 +13,6 @@ use crate::shard::call::ReplyTo;
 use crate::shard::commit::flush::flush_and_trim;
 use crate::shard::event::{Effect, Truncation};
 use crate::shard::{PartitionState, Shard};
-use crate::types::{Offset, TopicPartition};
 
 /// Asks for a segment to repair. If the reply is a plan, [`FinishRepair`] has to follow.
 #[derive(Debug)]

@@ -1,7 +1,7 @@
 //! When the leader's flush, the transfer to the followers and their flushes end, for a sample of the replicated appends.
 
-use crate::limits::{REPLICATION_SAMPLE_INTERVAL_MS, REPLICATION_SAMPLE_MS_MAX};
-use crate::types::{Nanos, Offset, TopicPartition};
+use millrace_base::limits::{REPLICATION_SAMPLE_INTERVAL_MS, REPLICATION_SAMPLE_MS_MAX};
+use millrace_formats::types::{Nanos, Offset, TopicPartition};
 
 /// Totals of the sampled appends since the start. All times count from the append to the leader's log in memory.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -90,8 +90,9 @@ impl Timeline {
 
 #[cfg(test)]
 mod tests {
+    use millrace_formats::types::Uuid;
+
     use super::*;
-    use crate::types::Uuid;
 
     const ID: TopicPartition = TopicPartition { topic_id: Uuid(7), partition: 0 };
     const OTHER: TopicPartition = TopicPartition { partition: 1, ..ID };

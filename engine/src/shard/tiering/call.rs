@@ -4,6 +4,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use millrace_base::typed_call::{TypedCall, typed_calls};
+use millrace_formats::types::{Generation, LeaderEpoch, Offset, TimestampMs, TopicPartition};
+use millrace_metadata::topic_config::TopicConfig;
 
 use crate::log::segment::SealedSegment;
 use crate::log::transaction_index::AbortedTransaction;
@@ -12,9 +15,6 @@ use crate::partition::offsets::LogOffsets;
 use crate::partition::producers::ProducerSnapshotEntry;
 use crate::shard::call::{Call, Reply};
 use crate::shard::event::StorageError;
-use crate::topic_config::TopicConfig;
-use crate::typed_call::{TypedCall, typed_calls};
-use crate::types::{Generation, LeaderEpoch, Offset, TimestampMs, TopicPartition};
 
 /// Declares the calls, and lets callers send each of them straight to a shard.
 macro_rules! tiering_calls {

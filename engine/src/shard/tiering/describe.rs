@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use millrace_formats::types::{LeaderEpoch, Offset};
+
 use super::Log;
 use super::call::{LogVersion, Rebuild, RemoteRead, TieredLog};
 use crate::partition::producer_snapshot;
 use crate::partition::replication::ReplicationError;
-use crate::types::{LeaderEpoch, Offset};
 
 impl LogVersion {
     pub(super) fn of(log: &Log) -> Self {

@@ -9,9 +9,11 @@ use std::sync::Arc;
 
 pub use call::*;
 use job::{TieringJob, TieringResult, TieringWork};
+use millrace_base::limits::{CATALOG_RESERVED_BYTES, INVENTORY_SLICE_ITEMS, TIERED_LIST_SEGMENTS};
+use millrace_formats::types::{Clock, TopicPartition};
+use millrace_metadata::controller::topic_name::REMOTE_LOG_METADATA;
+use millrace_metadata::topic_config::TopicConfig;
 
-use crate::limits::{CATALOG_RESERVED_BYTES, INVENTORY_SLICE_ITEMS, TIERED_LIST_SEGMENTS};
-use crate::metadata::controller::topic_name::REMOTE_LOG_METADATA;
 use crate::partition::Partition;
 use crate::partition::append::index_rules;
 use crate::partition::tier::SavedTier;
@@ -19,8 +21,6 @@ use crate::shard::call::{Caller, ReplyTo};
 use crate::shard::commit::flush::flush_and_trim;
 use crate::shard::event::{Effect, Job};
 use crate::shard::{PartitionState, PendingAppend, Shard, housekeeping};
-use crate::topic_config::TopicConfig;
-use crate::types::{Clock, TopicPartition};
 
 type Log = Partition<PendingAppend>;
 
@@ -86,7 +86,7 @@ impl<'a> TieredLogs<'a> {
     pub fn configure(&mut self, id: TopicPartition) {
         let Some(log) = self.shard.partition_mut(id) else { return };
         if records_uploads(&log.topic, &log.config) {
-            log.reserve_space(CATALOG_RESERVED_BYTES);
+            log.reserve_space(CATALOG_RESERVED_BYTES.get());
         }
         let was_in_use = log.tier.is_in_use();
         log.apply_tier_config();
@@ -151,7 +151,7 @@ impl<'a> TieredLogs<'a> {
                 logs.push(TieredLog::of(log));
                 segments += log.sealed().len();
             }
-            if logs.len() >= INVENTORY_SLICE_ITEMS || segments >= TIERED_LIST_SEGMENTS {
+            if logs.len() >= INVENTORY_SLICE_ITEMS.get() || segments >= TIERED_LIST_SEGMENTS.get() {
                 break;
             }
         }

@@ -2,12 +2,13 @@
 
 use std::ops::Range;
 
-use crate::limits::BATCH_BYTES_MAX;
+use millrace_base::limits::BATCH_BYTES_MAX;
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::record::batches::first_offset;
+use millrace_formats::types::Offset;
+
 use crate::log::scan::{ScanRules, ScannedBatch, SegmentScanner, StopReason};
 use crate::partition::epochs::LeaderEpochs;
-use crate::record::batch::BatchHeader;
-use crate::record::batches::first_offset;
-use crate::types::Offset;
 
 /// Consecutive batches.
 #[derive(Debug, Default)]
@@ -128,8 +129,9 @@ impl SegmentRules<'_> {
 
 #[cfg(test)]
 mod tests {
+    use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
+
     use super::*;
-    use crate::record::builder::{BatchBuilder, BatchOptions};
 
     fn records(batches: &[(Offset, i32)]) -> Vec<u8> {
         let batch = |&(base_offset, partition_leader_epoch): &(Offset, i32)| {

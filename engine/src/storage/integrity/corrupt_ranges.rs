@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
+use millrace_formats::types::{Nanos, Offset};
+
 use crate::log::corruption::CorruptRange;
 use crate::shard::event::StorageError;
 use crate::storage::Shared;
@@ -12,7 +14,6 @@ use crate::storage::corruption_error;
 use crate::storage::limits::VERIFY_INTERVAL_MS_MIN;
 use crate::storage::open_files::log_path;
 use crate::storage::scheduler::partition_dirs::PartitionDir;
-use crate::types::{Nanos, Offset};
 
 /// The incarnation of a partition's directory, and a base offset.
 type SegmentKey = (u64, Offset);

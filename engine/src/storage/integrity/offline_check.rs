@@ -3,8 +3,10 @@
 
 use std::path::PathBuf;
 
-use crate::io::File;
-use crate::limits::INDEX_INTERVAL_BYTES_MIN;
+use millrace_base::limits::INDEX_INTERVAL_BYTES_MIN;
+use millrace_formats::types::Offset;
+use millrace_io::File;
+
 use crate::log::corruption::CorruptRange;
 use crate::log::index::IndexRules;
 use crate::shard::event::StorageError;
@@ -12,7 +14,6 @@ use crate::storage::corruption_error;
 use crate::storage::limits::REBUILT_INDEX_BYTES_MAX;
 use crate::storage::recovery::log_state::LogState;
 use crate::storage::recovery::segment_scan::ScannedSegment;
-use crate::types::Offset;
 
 /// A segment to check.
 #[derive(Debug)]
@@ -47,7 +48,7 @@ pub async fn check_segments<F: File>(
     recovery_point: Option<Offset>,
 ) -> Result<Vec<SegmentReport>, StorageError> {
     let rules = IndexRules {
-        interval_bytes: INDEX_INTERVAL_BYTES_MIN,
+        interval_bytes: INDEX_INTERVAL_BYTES_MIN.get(),
         file_bytes_max: REBUILT_INDEX_BYTES_MAX,
     };
     let bases: Vec<Offset> = segments.iter().map(|segment| segment.base_offset).collect();

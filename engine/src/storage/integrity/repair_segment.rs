@@ -10,20 +10,20 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use futures_lite::future;
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::record::builder::empty_batches;
+use millrace_formats::record::control::EndTransactionMarker;
+use millrace_formats::record::layout::HEADER_BYTES;
+use millrace_formats::types::{NodeId, Offset, ProducerId};
 
 use super::copied_batches::{Batches, SegmentRules, scanner};
 use super::corrupt_ranges::CorruptSegment;
 use super::verify_segment::SuspectSegment;
-use crate::io::Env;
 use crate::log::corruption::CorruptRange;
 use crate::log::file_names::{FileKind, LogFileName};
 use crate::log::scan::StopReason;
 use crate::log::transaction_index::AbortedTransaction;
 use crate::partition::producers::{ProducerSnapshotEntry, ProducerStates};
-use crate::record::batch::BatchHeader;
-use crate::record::builder::empty_batches;
-use crate::record::control::EndTransactionMarker;
-use crate::record::layout::HEADER_BYTES;
 use crate::shard::event::StorageError;
 use crate::shard::replication::repairs::{RepairPlan, RepairedSegment};
 use crate::storage::open_files::log_path;
@@ -37,7 +37,6 @@ use crate::storage::write::cleaned_segment::{
 use crate::storage::write::replace_segments::{NewSegment, load_metadata, replace_segments};
 use crate::storage::write::seal::replace_file;
 use crate::storage::{Abort, Storage, corruption_error, none_if_missing, storage_error};
-use crate::types::{NodeId, Offset, ProducerId};
 
 /// How often a repair that waits checks whether it has to end. Milliseconds.
 const CANCEL_CHECK_MS: u64 = 50;
@@ -52,8 +51,8 @@ pub(crate) struct Sources<F> {
 }
 
 /// The repair of one segment. The partition is not removed or reopened, and the broker does not stop, before it is dropped.
-pub(crate) struct SegmentRepair<E: Env> {
-    storage: Storage<E>,
+pub(crate) struct SegmentRepair {
+    storage: Storage,
     dir: DirGuard,
     base_offset: Offset,
     has_written: Cell<bool>,
@@ -71,8 +70,8 @@ struct Hole {
 }
 
 /// The new segment while it is written.
-struct Output<'a, E: Env> {
-    writer: CleanedSegmentWriter<'a, E>,
+struct Output<'a> {
+    writer: CleanedSegmentWriter<'a>,
     next_offset: Offset,
     producers: ProducerStates,
     aborted: Vec<AbortedTransaction>,
@@ -87,7 +86,7 @@ struct Written {
     needs_recovery: bool,
 }
 
-impl<E: Env> Storage<E> {
+impl Storage {
     /// Whether [`Self::corrupt_segments`] has a new one.
     pub(crate) fn has_new_corruption(&self) -> bool {
         self.0.corrupt_ranges.has_news()
@@ -98,7 +97,7 @@ impl<E: Env> Storage<E> {
     }
 
     /// `None` if the partition has been closed since the segment was found.
-    pub(crate) fn begin_repair(&self, segment: &CorruptSegment) -> Option<SegmentRepair<E>> {
+    pub(crate) fn begin_repair(&self, segment: &CorruptSegment) -> Option<SegmentRepair> {
         let dir = self.0.partition_dirs.acquire(&segment.dir);
         (dir.incarnation == segment.incarnation && !self.is_stopping()).then(|| SegmentRepair {
             storage: self.clone(),
@@ -111,7 +110,7 @@ impl<E: Env> Storage<E> {
     }
 }
 
-impl<E: Env> SegmentRepair<E> {
+impl SegmentRepair {
     /// The log does not have the segment any more.
     pub(crate) fn forget(&self) {
         self.storage.0.corrupt_ranges.clear_segment(&self.dir, self.base_offset);
@@ -336,7 +335,7 @@ impl<E: Env> SegmentRepair<E> {
         plan: &RepairPlan,
         rules: &SegmentRules<'_>,
         positions: Range<u64>,
-        output: &mut Output<'_, E>,
+        output: &mut Output<'_>,
     ) -> Result<(), Abort> {
         if positions.is_empty() {
             return Ok(());
@@ -374,7 +373,7 @@ impl<E: Env> SegmentRepair<E> {
         &self,
         rules: &SegmentRules<'_>,
         end: Offset,
-        output: &mut Output<'_, E>,
+        output: &mut Output<'_>,
     ) -> Result<(), Abort> {
         let next_offset = end.min(rules.log_start);
         let bytes = empty_batches(output.next_offset..next_offset, -1);
@@ -393,7 +392,7 @@ impl<E: Env> SegmentRepair<E> {
         &self,
         mut positions: Range<u64>,
         next_offset: Offset,
-        output: &mut Output<'_, E>,
+        output: &mut Output<'_>,
     ) -> Result<(), Abort> {
         let (position, first_offset) = (output.writer.bytes(), output.next_offset);
         let reason = format!("no other replica has offset {first_offset}");
@@ -417,7 +416,7 @@ impl<E: Env> SegmentRepair<E> {
         Ok(())
     }
 
-    async fn append(&self, output: &mut Output<'_, E>, batches: &Batches) -> Result<(), Abort> {
+    async fn append(&self, output: &mut Output<'_>, batches: &Batches) -> Result<(), Abort> {
         self.check_cancelled()?;
         let offsets = batches.headers.last().map_or(0, |it| it.last_offset() - self.base_offset);
         let bytes = output.writer.bytes() + batches.bytes.len() as u64;
@@ -435,7 +434,7 @@ impl<E: Env> SegmentRepair<E> {
         Ok(output.writer.append(&batches.headers, &batches.bytes).await?)
     }
 
-    async fn finish(&self, output: Output<'_, E>, end_offset: Offset) -> Result<NewSegment, Abort> {
+    async fn finish(&self, output: Output<'_>, end_offset: Offset) -> Result<NewSegment, Abort> {
         let (offsets, mut aborted) = (self.base_offset..end_offset, output.aborted);
         // The old index may know the start of a transaction that is no longer in the log.
         let add = |entries: &[AbortedTransaction]| aborted.extend(entries);

@@ -5,8 +5,10 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::io::{Env, File};
-use crate::limits::BATCH_BYTES_MAX;
+use millrace_base::limits::BATCH_BYTES_MAX;
+use millrace_formats::types::LeaderEpoch;
+use millrace_io::File;
+
 use crate::log::corruption::CorruptRange;
 use crate::log::file_names::FileKind;
 use crate::log::index_check::IndexCheck;
@@ -22,10 +24,9 @@ use crate::storage::recovery::segment_scan::read_chunk;
 use crate::storage::scheduler::partition_dirs::DirGuard;
 use crate::storage::scheduler::partition_dirs::PartitionDir;
 use crate::storage::storage_error;
-use crate::types::LeaderEpoch;
 
-pub(crate) struct Scrub<'a, E: Env> {
-    storage: &'a Storage<E>,
+pub(crate) struct Scrub<'a> {
+    storage: &'a Storage,
     bytes_per_second: u64,
     summary: ScrubSummary,
 }
@@ -40,8 +41,8 @@ struct EpochCheck<'a> {
     corrupt_ranges: Vec<CorruptRange>,
 }
 
-impl<'a, E: Env> Scrub<'a, E> {
-    pub(crate) fn new(storage: &'a Storage<E>, bytes_per_second: u64) -> Self {
+impl<'a> Scrub<'a> {
+    pub(crate) fn new(storage: &'a Storage, bytes_per_second: u64) -> Self {
         Self {
             storage,
             bytes_per_second: bytes_per_second.max(1),

@@ -4,9 +4,10 @@
 use std::path::Path;
 
 use bytes::Bytes;
+use millrace_base::limits::INDEX_INTERVAL_BYTES_MIN;
+use millrace_formats::types::Offset;
+use millrace_io::EnvFile;
 
-use crate::io::Env;
-use crate::limits::INDEX_INTERVAL_BYTES_MIN;
 use crate::log::corruption::CorruptRange;
 use crate::log::file_names::{FileKind, FileState, LogFileName};
 use crate::log::index::IndexRules;
@@ -20,7 +21,6 @@ use crate::storage::recovery::segment_scan::ScannedSegment;
 use crate::storage::scheduler::partition_dirs::PartitionDir;
 use crate::storage::storage_error;
 use crate::storage::write::seal::replace_file;
-use crate::types::Offset;
 
 /// A segment to verify.
 #[derive(Debug, Clone, Copy)]
@@ -34,7 +34,7 @@ pub struct SuspectSegment {
     pub is_sealed: bool,
 }
 
-impl<E: Env> Storage<E> {
+impl Storage {
     /// Reads a whole segment, unless that was done a moment ago. Returns whether it did.
     pub(crate) async fn verify_segment(
         &self,
@@ -67,7 +67,7 @@ impl<E: Env> Storage<E> {
         &self,
         dir: &PartitionDir,
         suspect: SuspectSegment,
-    ) -> Result<Option<ScannedSegment<E::File>>, StorageError> {
+    ) -> Result<Option<ScannedSegment<EnvFile>>, StorageError> {
         let base = suspect.base_offset;
         let Some(file) = self.0.open_files.segment(dir, base).await? else { return Ok(None) };
         let offset_end = match suspect.end_offset {
@@ -75,7 +75,7 @@ impl<E: Env> Storage<E> {
             None => self.next_base_offset(dir, base).await?.unwrap_or(Offset::MAX),
         };
         let rules = IndexRules {
-            interval_bytes: INDEX_INTERVAL_BYTES_MIN,
+            interval_bytes: INDEX_INTERVAL_BYTES_MIN.get(),
             file_bytes_max: REBUILT_INDEX_BYTES_MAX,
         };
         let path = log_path(dir, base);
@@ -110,7 +110,7 @@ impl<E: Env> Storage<E> {
     }
 
     /// Replaces the index files of a segment with indexes built while it was scanned.
-    async fn rebuild_index(&self, dir: &PartitionDir, found: &ScannedSegment<E::File>) {
+    async fn rebuild_index(&self, dir: &PartitionDir, found: &ScannedSegment<EnvFile>) {
         let base = found.base_offset;
         let index = found.index.clone().into_sealed();
         let path = segment_file_path(dir, base, FileKind::OffsetIndex);

@@ -3,16 +3,19 @@
 
 use std::ops::Range;
 
-use crate::io::{Env, File};
-use crate::limits::{BLOCK_BYTES, INDEX_INTERVAL_BYTES_MIN, READ_BYTES_MAX};
+use millrace_base::limits::{BLOCK_BYTES, INDEX_INTERVAL_BYTES_MIN, READ_BYTES_MAX};
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::record::layout::HEADER_BYTES;
+use millrace_formats::types::{LeaderEpoch, Offset};
+use millrace_io::EnvFile;
+use millrace_io::File;
+
 use crate::log::corruption::CorruptRange;
 use crate::log::file_names::FileKind;
 use crate::log::index::OffsetPosition;
 use crate::log::index_check::names_batch;
 use crate::log::offset_gaps::is_contradicted;
 use crate::partition::find::DiskRead;
-use crate::record::batch::BatchHeader;
-use crate::record::layout::HEADER_BYTES;
 use crate::shard::event::{DiskRecords, StorageError};
 use crate::storage::Storage;
 use crate::storage::corruption_error;
@@ -26,7 +29,6 @@ use crate::storage::read::read_cache::SegmentKey;
 use crate::storage::read::segment_reader::{Preloaded, SegmentReader};
 use crate::storage::scheduler::partition_dirs::DirGuard;
 use crate::storage::scheduler::partition_dirs::PartitionDir;
-use crate::types::{LeaderEpoch, Offset};
 
 /// Consecutive batches in a segment.
 #[derive(Debug, Clone, Copy)]
@@ -64,8 +66,8 @@ impl ReadStart {
 }
 
 /// Reads batches from the one that contains the requested offset on.
-pub(crate) async fn read<E: Env>(
-    storage: &Storage<E>,
+pub(crate) async fn read(
+    storage: &Storage,
     dir: &DirGuard,
     plan: DiskRead,
 ) -> Result<DiskRecords, StorageError> {
@@ -83,7 +85,7 @@ pub(crate) async fn read<E: Env>(
 }
 
 /// Leaves time for commits if the shard is writing.
-async fn wait_for_turn<E: Env>(storage: &Storage<E>, plan: &DiskRead) {
+async fn wait_for_turn(storage: &Storage, plan: &DiskRead) {
     let (queue, env) = (&storage.0.read_queue, storage.env());
     queue.note_written(env.now(), storage.wal_bytes() + storage.segment_bytes());
     // The position in a sealed segment is not known yet, so the last read of each one may be charged too much.
@@ -96,8 +98,8 @@ async fn wait_for_turn<E: Env>(storage: &Storage<E>, plan: &DiskRead) {
 }
 
 /// Adds the aborted transactions of batches that were read from `offset` on.
-async fn add_aborted<E: Env>(
-    storage: &Storage<E>,
+async fn add_aborted(
+    storage: &Storage,
     dir: &PartitionDir,
     offset: Offset,
     records: DiskRecords,
@@ -111,8 +113,8 @@ async fn add_aborted<E: Env>(
 
 /// Reads batches. If something invalid is found, verifies the whole segment and tries again, now knowing its
 /// corrupt ranges.
-async fn read_around_corruption<E: Env>(
-    storage: &Storage<E>,
+async fn read_around_corruption(
+    storage: &Storage,
     dir: &PartitionDir,
     plan: DiskRead,
 ) -> Result<DiskRecords, StorageError> {
@@ -136,8 +138,8 @@ async fn read_around_corruption<E: Env>(
     }
 }
 
-async fn read_batches<E: Env>(
-    storage: &Storage<E>,
+async fn read_batches(
+    storage: &Storage,
     dir: &PartitionDir,
     plan: DiskRead,
     readable: ReadableRange,
@@ -161,7 +163,7 @@ async fn read_batches<E: Env>(
         _ => start,
     };
     let budget = plan.bytes_max.min(COLD_READ_BYTES_MAX);
-    let skipped = if cursor.is_some() { 0 } else { INDEX_INTERVAL_BYTES_MIN as usize };
+    let skipped = if cursor.is_some() { 0 } else { INDEX_INTERVAL_BYTES_MIN.get() as usize };
     let step = (budget + skipped + BLOCK_BYTES).next_multiple_of(COLD_READ_STEP_BYTES_MIN);
     let wanted = start.position..start.position + (budget + skipped + HEADER_BYTES) as u64;
     let path = log_path(dir, plan.segment);
@@ -203,9 +205,9 @@ async fn read_batches<E: Env>(
 }
 
 /// Gives the reader the beginning of a range as far as it is in memory, unless the reader has more.
-async fn preload<E: Env>(
-    storage: &Storage<E>,
-    reader: &mut SegmentReader<E::File>,
+async fn preload(
+    storage: &Storage,
+    reader: &mut SegmentReader<EnvFile>,
     segment: SegmentKey,
     range: Range<u64>,
 ) {
@@ -226,9 +228,9 @@ async fn preload<E: Env>(
 
 /// Starts to read what a sequential reader will want next. The cache reads whole blocks, so it gets one that the
 /// reader has begun only if the read `is_repeated`, which shows that the records have several readers.
-fn prepare_next_read<E: Env>(
-    storage: &Storage<E>,
-    (segment, file): (SegmentKey, &E::File),
+fn prepare_next_read(
+    storage: &Storage,
+    (segment, file): (SegmentKey, &EnvFile),
     delivered: BatchRange,
     plan: &DiskRead,
     is_repeated: bool,
@@ -246,8 +248,8 @@ fn prepare_next_read<E: Env>(
 }
 
 /// Looks up the requested offset in the index file.
-async fn look_up_start<E: Env>(
-    storage: &Storage<E>,
+async fn look_up_start(
+    storage: &Storage,
     dir: &PartitionDir,
     plan: &DiskRead,
     content: u64,
@@ -384,7 +386,7 @@ fn is_worth_reading<F: File>(
 ) -> bool {
     let is_buffered = end <= reader.buffered_end();
     let remaining = budget.saturating_sub(found.end - found.begin);
-    let is_much = remaining >= budget.min(READ_BYTES_MAX as u64).div_ceil(4).max(1);
+    let is_much = remaining >= budget.min(READ_BYTES_MAX.get() as u64).div_ceil(4).max(1);
     is_buffered || (is_much && end <= reader.content_end())
 }
 

@@ -2,10 +2,11 @@
 
 use std::cell::RefCell;
 
-use crate::io::Env;
+use millrace_formats::types::Offset;
+use millrace_io::memory::lending::{Allowance, Lender};
+
 use crate::log::file_names::FileKind;
 use crate::log::index::SealedIndex;
-use crate::memory::lending::{Allowance, Lender};
 use crate::partition::commit::Seal;
 use crate::shard::event::StorageError;
 use crate::storage::Storage;
@@ -16,7 +17,6 @@ use crate::storage::none_if_missing;
 use crate::storage::open_files::segment_file_path;
 use crate::storage::read_error;
 use crate::storage::scheduler::partition_dirs::PartitionDir;
-use crate::types::Offset;
 
 /// The incarnation of a partition's directory, and a base offset.
 type SegmentKey = (u64, Offset);
@@ -77,7 +77,7 @@ impl IndexCache {
     }
 }
 
-impl<E: Env> Storage<E> {
+impl Storage {
     /// Returns the indexes of a sealed segment with `bytes` bytes of content. Without them (`None`) the
     /// segment has to be read from its start.
     pub(crate) async fn sealed_index(

@@ -11,11 +11,13 @@ use std::rc::Rc;
 use std::task::{Poll, Waker};
 
 use bytes::Bytes;
+use millrace_base::limits::{BLOCK_BYTES, READ_BYTES_MAX};
+use millrace_formats::types::{Nanos, Offset};
+use millrace_io::Env;
+use millrace_io::EnvFile;
+use millrace_io::memory::lending::{Allowance, Lender};
+use millrace_io::memory::{align_down, align_up};
 
-use crate::io::Env;
-use crate::limits::{BLOCK_BYTES, READ_BYTES_MAX};
-use crate::memory::lending::{Allowance, Lender};
-use crate::memory::{align_down, align_up};
 use crate::storage::limits::{
     COLD_READ_STEP_BYTES_MIN, READ_AHEAD_BYTES, READ_AHEAD_KEEP_MS, READ_AHEAD_WASTE_DIVISOR,
     READ_CURSORS_MAX,
@@ -25,7 +27,6 @@ use crate::storage::read::read_cache::SegmentKey;
 use crate::storage::read::read_queue::ReadQueue;
 use crate::storage::read::segment_reader::Chunk;
 use crate::storage::scheduler::partition_dirs::PartitionDir;
-use crate::types::{Nanos, Offset};
 
 /// A part of a segment that is in memory, or is being read.
 #[derive(Debug)]
@@ -41,8 +42,8 @@ struct Extent {
 /// The incarnation of a partition's directory, the base offset of a segment, and an offset in it.
 type OffsetKey = (u64, Offset, Offset);
 
-pub struct ReadAhead<E: Env> {
-    env: E,
+pub struct ReadAhead {
+    env: Env,
     read_queue: Rc<ReadQueue>,
     /// Positions of batches by their first offset.
     cursors: RefCell<LruCache<OffsetKey, u64>>,
@@ -54,9 +55,9 @@ pub struct ReadAhead<E: Env> {
     hits: Cell<u64>,
 }
 
-impl<E: Env> ReadAhead<E> {
+impl ReadAhead {
     /// Creates a cache with an allowance of `cache_bytes`.
-    pub fn new(env: E, read_queue: Rc<ReadQueue>, cache_bytes: usize) -> Self {
+    pub fn new(env: Env, read_queue: Rc<ReadQueue>, cache_bytes: usize) -> Self {
         Self {
             env,
             read_queue,
@@ -125,7 +126,7 @@ impl<E: Env> ReadAhead<E> {
     }
 
     fn find(&self, segment: SegmentKey, position: u64) -> Option<Rc<Extent>> {
-        let ends = (segment, position + 1)..=(segment, position + READ_BYTES_MAX as u64);
+        let ends = (segment, position + 1)..=(segment, position + READ_BYTES_MAX.get() as u64);
         let extents = self.extents.borrow();
         extents.range(ends).map(|(_, it)| it).find(|it| it.range.start <= position).cloned()
     }
@@ -140,12 +141,12 @@ impl<E: Env> ReadAhead<E> {
 
     /// Reads the beginning of a range of the segment's content in the background, if there is memory for it. The last quarter of
     /// that is left for bytes that have been read already.
-    pub fn prefetch(&self, (segment, file): (SegmentKey, &E::File), range: Range<u64>) {
+    pub fn prefetch(&self, (segment, file): (SegmentKey, &EnvFile), range: Range<u64>) {
         if range.is_empty() {
             return;
         }
         let start = align_down(range.start);
-        let len = (align_up(range.end) - start).min(READ_BYTES_MAX as u64) as usize;
+        let len = (align_up(range.end) - start).min(READ_BYTES_MAX.get() as u64) as usize;
         let room = self.room(len.next_power_of_two(), 3);
         if room < len.next_power_of_two().min(COLD_READ_STEP_BYTES_MIN) {
             return;

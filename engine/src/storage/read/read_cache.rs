@@ -12,11 +12,14 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use millrace_base::limits::BLOCK_BYTES;
+use millrace_formats::types::{Nanos, Offset};
+use millrace_io::Env;
+use millrace_io::EnvFile;
+use millrace_io::memory::discardable::{DiscardableBlock, DiscardablePool, EmptyBlock};
+use millrace_io::memory::lending::{Allowance, Lender};
+use written::WrittenBlocks;
 
-use crate::io::Env;
-use crate::limits::BLOCK_BYTES;
-use crate::memory::discardable::{DiscardableBlock, DiscardablePool, EmptyBlock};
-use crate::memory::lending::{Allowance, Lender};
 use crate::storage::limits::{
     READ_AHEAD_BYTES, READ_CACHE_BLOCK_BYTES_MAX, READ_CACHE_HOLD_MS, READ_CACHE_KEEP_MS_MIN,
     READ_CACHE_OVERLAP_DIVISOR, READ_CACHE_PREFAULT_BLOCKS, READ_CACHE_WRITTEN_DIVISOR,
@@ -26,8 +29,6 @@ use crate::storage::read::read_queue::ReadQueue;
 use crate::storage::read::segment_reader::{Preloaded, VerifiedRange};
 use crate::storage::scheduler::partition_dirs::PartitionDir;
 use crate::storage::scheduler::semaphore::Semaphore;
-use crate::types::{Nanos, Offset};
-use written::WrittenBlocks;
 
 /// The incarnation of a partition's directory, and the base offset of a segment.
 pub type SegmentKey = (u64, Offset);
@@ -65,8 +66,8 @@ impl Entry {
 }
 
 /// The read cache of one shard.
-pub struct ReadCache<E: Env> {
-    env: E,
+pub struct ReadCache {
+    env: Env,
     read_queue: Rc<ReadQueue>,
     block_bytes: usize,
     entries: RefCell<LruCache<BlockKey, Rc<Entry>>>,
@@ -86,10 +87,10 @@ pub struct ReadCache<E: Env> {
     held_max: Cell<usize>,
 }
 
-impl<E: Env> ReadCache<E> {
+impl ReadCache {
     /// Creates a cache with an allowance of `bytes_max`, which holds at most `waiting_bytes_max` of records that it has yet to copy.
     pub fn new(
-        env: E,
+        env: Env,
         read_queue: Rc<ReadQueue>,
         bytes_max: usize,
         waiting_bytes_max: usize,
@@ -97,7 +98,6 @@ impl<E: Env> ReadCache<E> {
         let block_bytes = (bytes_max / READ_CACHE_PREFAULT_BLOCKS).max(BLOCK_BYTES);
         let block_bytes = READ_CACHE_BLOCK_BYTES_MAX.min(1 << block_bytes.ilog2());
         Rc::new(Self {
-            env,
             read_queue,
             block_bytes,
             // The pool limits their number.
@@ -110,10 +110,11 @@ impl<E: Env> ReadCache<E> {
             pool: RefCell::new(DiscardablePool::new(
                 block_bytes,
                 bytes_max / block_bytes,
-                E::OFFERS_MEMORY,
+                env.offers_memory(),
             )),
             allowance: RefCell::new(Lender::default().allowance(bytes_max, 1)),
             watches_loan: Cell::new(false),
+            env,
             prefaulted: RefCell::default(),
             is_prefaulting: Cell::new(false),
             loaded_bytes: Cell::new(0),
@@ -153,7 +154,7 @@ impl<E: Env> ReadCache<E> {
     }
 
     /// The positions of the blocks that overlap a range.
-    fn blocks(&self, range: &Range<u64>) -> impl Iterator<Item = u64> + use<E> {
+    fn blocks(&self, range: &Range<u64>) -> impl Iterator<Item = u64> + use<> {
         (range.start - range.start % self.block_bytes as u64..range.end).step_by(self.block_bytes)
     }
 
@@ -188,7 +189,7 @@ impl<E: Env> ReadCache<E> {
     /// start of the range will not be in the cache.
     pub fn load(
         self: &Rc<Self>,
-        (segment, file): (SegmentKey, &E::File),
+        (segment, file): (SegmentKey, &EnvFile),
         range: &Range<u64>,
         content_end: u64,
     ) -> bool {
@@ -202,7 +203,7 @@ impl<E: Env> ReadCache<E> {
         self.blocks(range).take_while(is_available).count() > 0
     }
 
-    fn load_block(self: &Rc<Self>, segment: SegmentKey, file: &E::File, start: u64) -> bool {
+    fn load_block(self: &Rc<Self>, segment: SegmentKey, file: &EnvFile, start: u64) -> bool {
         let empty = self.prefaulted.borrow_mut().pop();
         self.prefault();
         let Some(empty) = empty else { return false };
@@ -331,9 +332,10 @@ fn report_lack_of_memory(error: &io::Error) {
 mod tests {
     use std::path::Path;
 
+    use millrace_io::sim::Sim;
+    use millrace_io::{File, OpenMode};
+
     use super::*;
-    use crate::io::sim::{Sim, SimEnv};
-    use crate::io::{File, OpenMode};
     use crate::shard::event::WrittenRange;
     use crate::storage::limits::{READ_CACHE_LOSS_PAUSE_MS, READ_CACHE_UNREAD_AGE_MS};
 
@@ -343,8 +345,8 @@ mod tests {
     const SEGMENT: SegmentKey = (1, 0);
 
     struct Fixture {
-        cache: Rc<ReadCache<SimEnv>>,
-        file: <SimEnv as Env>::File,
+        cache: Rc<ReadCache>,
+        file: EnvFile,
     }
 
     impl Fixture {

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use millrace_base::limits::READ_BYTES_MAX;
+use millrace_formats::record::layout::HEADER_BYTES;
+use millrace_formats::types::{Offset, TopicPartition};
 
-use crate::io::Env;
-use crate::limits::READ_BYTES_MAX;
-use crate::record::layout::HEADER_BYTES;
 use crate::shard::event::{Event, StorageError};
 use crate::storage::Storage;
 use crate::storage::corruption_error;
@@ -14,11 +14,10 @@ use crate::storage::open_files::log_path;
 use crate::storage::read::segment_reader::SegmentReader;
 use crate::storage::scheduler::partition_dirs::DirGuard;
 use crate::storage::scheduler::partition_dirs::PartitionDir;
-use crate::types::{Offset, TopicPartition};
 
 /// Emits the log in parts of whole batches, then its end or an error. `recent` has the last batches of segments by base offset.
-pub(crate) async fn read_log<E: Env>(
-    storage: &Storage<E>,
+pub(crate) async fn read_log(
+    storage: &Storage,
     dir: &DirGuard,
     partition: TopicPartition,
     (segments, mut recent): (&[(Offset, u64)], BTreeMap<Offset, Bytes>),
@@ -38,8 +37,8 @@ pub(crate) async fn read_log<E: Env>(
     emit(Event::CoordinatorLogRead { partition, result: Ok(None) });
 }
 
-async fn read_segment<E: Env>(
-    storage: &Storage<E>,
+async fn read_segment(
+    storage: &Storage,
     dir: &PartitionDir,
     segment: Offset,
     bytes: u64,
@@ -52,7 +51,7 @@ async fn read_segment<E: Env>(
     let Some(file) = storage.0.open_files.segment(dir, segment).await? else {
         return Err(corruption_error("open", &path, "the file is missing"));
     };
-    let mut reader = SegmentReader::new(file, path, bytes, READ_BYTES_MAX);
+    let mut reader = SegmentReader::new(file, path, bytes, READ_BYTES_MAX.get());
     let (mut begin, mut end) = (0, 0);
     let mut expected = segment;
     loop {

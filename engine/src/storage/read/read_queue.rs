@@ -6,15 +6,15 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use millrace_formats::types::Nanos;
+use millrace_io::File;
+use millrace_io::memory::{Pool, ReadTarget};
 
-use crate::io::File;
-use crate::memory::{Pool, ReadTarget};
 use crate::storage::limits::{
     QUEUED_BYTES_AFTER_WRITE, QUEUED_MS_AFTER_WRITE, QUEUED_NS_PER_BYTE, QUEUED_READ_BYTES,
     UNQUEUED_BYTES_MAX, UNQUEUED_BYTES_PER_WRITTEN,
 };
 use crate::storage::scheduler::semaphore::Semaphore;
-use crate::types::Nanos;
 
 /// The bytes that need not queue for a resource.
 #[derive(Debug, Default)]
@@ -142,9 +142,10 @@ mod tests {
     use std::path::Path;
     use std::rc::Rc;
 
+    use millrace_io::OpenMode;
+    use millrace_io::sim::Sim;
+
     use super::*;
-    use crate::io::sim::Sim;
-    use crate::io::{Env, OpenMode};
 
     const LEN: usize = 4 * QUEUED_READ_BYTES;
 

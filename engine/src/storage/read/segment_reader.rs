@@ -7,12 +7,12 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use millrace_base::limits::{BATCH_BYTES_MAX, READ_BYTES_MAX};
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::record::layout::HEADER_BYTES;
+use millrace_io::File;
+use millrace_io::memory::{align_down, align_up};
 
-use crate::io::File;
-use crate::limits::{BATCH_BYTES_MAX, READ_BYTES_MAX};
-use crate::memory::{align_down, align_up};
-use crate::record::batch::BatchHeader;
-use crate::record::layout::HEADER_BYTES;
 use crate::shard::event::StorageError;
 use crate::storage::corruption_error;
 use crate::storage::read::read_queue::ReadQueue;
@@ -80,7 +80,7 @@ impl<F: File> SegmentReader<F> {
     /// Creates a reader for the first `content_end` bytes of a file, with read operations of up to
     /// `read_bytes`.
     pub fn new(file: F, path: PathBuf, content_end: u64, read_bytes: usize) -> Self {
-        let read_bytes = read_bytes.min(READ_BYTES_MAX);
+        let read_bytes = read_bytes.min(READ_BYTES_MAX.get());
         Self {
             file,
             path,
@@ -286,10 +286,11 @@ impl<F: File> SegmentReader<F> {
 mod tests {
     use std::path::Path;
 
+    use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
+    use millrace_io::OpenMode;
+    use millrace_io::sim::Sim;
+
     use super::*;
-    use crate::io::sim::Sim;
-    use crate::io::{Env, OpenMode};
-    use crate::record::builder::{BatchBuilder, BatchOptions};
 
     #[test]
     fn checksum_is_skipped_only_for_verified_bytes_from_a_known_batch_on() {

@@ -3,15 +3,15 @@
 
 use bytes::Bytes;
 use futures_lite::future::yield_now;
+use millrace_base::limits::DECOMPRESSED_BYTES_MAX;
+use millrace_formats::record::batch::{BatchHeader, TimestampType};
+use millrace_formats::record::batches::RecordBatch;
+use millrace_formats::record::compression::{CompressionType, DecompressError, Decompressor};
+use millrace_formats::record::layout::HEADER_BYTES;
+use millrace_formats::record::stream::{RecordStream, StreamError};
+use millrace_formats::types::{Offset, TimestampMs};
 
-use crate::io::Env;
-use crate::limits::DECOMPRESSED_BYTES_MAX;
 use crate::partition::find::{DiskSearch, TimeTarget};
-use crate::record::batch::{BatchHeader, TimestampType};
-use crate::record::batches::RecordBatch;
-use crate::record::compression::{CompressionType, DecompressError, Decompressor};
-use crate::record::layout::HEADER_BYTES;
-use crate::record::stream::{RecordStream, StreamError};
 use crate::shard::call::OffsetAndTimestamp;
 use crate::shard::event::StorageError;
 use crate::storage::Storage;
@@ -21,14 +21,13 @@ use crate::storage::open_files::log_path;
 use crate::storage::read::segment_reader::SegmentReader;
 use crate::storage::scheduler::partition_dirs::DirGuard;
 use crate::storage::scheduler::partition_dirs::PartitionDir;
-use crate::types::{Offset, TimestampMs};
 
 /// Records to search before other tasks may run.
 const RECORDS_PER_YIELD: u32 = 4_096;
 
 /// Searches segment files first, then batches in memory.
-pub(crate) async fn search<E: Env>(
-    storage: &Storage<E>,
+pub(crate) async fn search(
+    storage: &Storage,
     dir: &DirGuard,
     on_disk: &[DiskSearch],
     in_memory: &[Bytes],
@@ -56,8 +55,8 @@ pub(crate) async fn search<E: Env>(
     Ok(None)
 }
 
-async fn search_segment<E: Env>(
-    storage: &Storage<E>,
+async fn search_segment(
+    storage: &Storage,
     dir: &PartitionDir,
     search: &DiskSearch,
 ) -> Result<Option<OffsetAndTimestamp>, StorageError> {

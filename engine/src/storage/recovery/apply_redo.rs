@@ -1,11 +1,12 @@
 //! Completes a segment with the bytes that the write-ahead log has of it.
 
 use bytes::Bytes;
+use millrace_base::limits::{BLOCK_BYTES, READ_BYTES_MAX};
+use millrace_io::EnvFile;
+use millrace_io::memory::{align_down, align_up};
+use millrace_io::{Env, File};
 
-use crate::io::{Env, File};
-use crate::limits::{BLOCK_BYTES, READ_BYTES_MAX};
 use crate::log::scan::StopReason;
-use crate::memory::{align_down, align_up};
 use crate::shard::event::StorageError;
 use crate::storage::corruption_error;
 use crate::storage::recovery::log_state::LogState;
@@ -68,7 +69,7 @@ impl<F: File> ScannedSegment<F> {
         let (part, end) = (bytes.slice(index(position)..index(self.valid_end)), self.valid_end);
         // A segment can lack more than fits into memory.
         let kept = self.patches.iter().flat_map(|patch| &patch.parts).map(Bytes::len);
-        let is_kept = record.extents.is_none() || kept.sum::<usize>() < READ_BYTES_MAX;
+        let is_kept = record.extents.is_none() || kept.sum::<usize>() < READ_BYTES_MAX.get();
         match self.patches.last_mut() {
             _ if !is_kept => {
                 let unread = Some(record.clone());
@@ -92,9 +93,11 @@ impl<F: File> ScannedSegment<F> {
         }
         Ok(())
     }
+}
 
+impl ScannedSegment<EnvFile> {
     /// Writes the patches, truncates the file to its content, and flushes it. Returns whether the file was changed.
-    pub async fn repair<E: Env<File = F>>(&mut self, env: &E) -> Result<bool, StorageError> {
+    pub async fn repair(&mut self, env: &Env) -> Result<bool, StorageError> {
         let is_changed = self.repair_unflushed(env).await?;
         // Even without a change: a killed process may have written the file without flushing it.
         if let Some(file) = &self.file {
@@ -104,10 +107,7 @@ impl<F: File> ScannedSegment<F> {
     }
 
     /// Like [`ScannedSegment::repair`], without the flush.
-    pub(super) async fn repair_unflushed<E: Env<File = F>>(
-        &mut self,
-        env: &E,
-    ) -> Result<bool, StorageError> {
+    pub(super) async fn repair_unflushed(&mut self, env: &Env) -> Result<bool, StorageError> {
         let Some(file) = self.file.clone() else { return Ok(false) };
         let is_wrong_size =
             self.file_bytes != self.valid_end && !self.keeps_tail && !self.keeps_reserved_space;
@@ -135,17 +135,13 @@ impl<F: File> ScannedSegment<F> {
 }
 
 /// Writes a patch in whole blocks, preserving the rest of its first and last block.
-pub(crate) async fn write_patch<E: Env>(
-    env: &E,
-    file: &E::File,
-    patch: &Patch,
-) -> std::io::Result<()> {
+pub(crate) async fn write_patch(env: &Env, file: &EnvFile, patch: &Patch) -> std::io::Result<()> {
     let mut parts = patch.parts.iter().cloned();
     let mut part = Bytes::new();
     let (mut at, end) = (align_down(patch.position), align_up(patch.end));
     while at < end {
-        let len = (end - at).min(READ_BYTES_MAX as u64);
-        let mut buffer = env.pool().buffer(usize::try_from(len).unwrap_or(READ_BYTES_MAX));
+        let len = (end - at).min(READ_BYTES_MAX.get() as u64);
+        let mut buffer = env.pool().buffer(usize::try_from(len).unwrap_or(READ_BYTES_MAX.get()));
         buffer.as_mut_slice().fill(0);
         for block in [at, at + len - BLOCK_BYTES as u64] {
             let is_partial = block < patch.position || block + BLOCK_BYTES as u64 > patch.end;

@@ -1,16 +1,17 @@
 //! Classifies the bytes after the last valid batch of a log: a write that never completed, or acknowledged records that
 //! can no longer be read.
 
-use crate::io::File;
-use crate::limits::{BATCH_BYTES_MAX, BLOCK_BYTES};
+use millrace_base::limits::{BATCH_BYTES_MAX, BLOCK_BYTES};
+use millrace_formats::record::layout::PREFIX_BYTES;
+use millrace_formats::types::Offset;
+use millrace_io::File;
+
 use crate::log::scan::{ScanRules, SegmentScanner, StopReason};
-use crate::record::layout::PREFIX_BYTES;
 use crate::shard::event::StorageError;
 use crate::storage::limits::UNFLUSHED_BYTES_MAX;
 use crate::storage::recovery::log_state::LogState;
 use crate::storage::recovery::segment_scan::ScannedSegment;
 use crate::storage::recovery::segment_scan::read_chunk;
-use crate::types::Offset;
 use crate::wal::replay::RedoRecord;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

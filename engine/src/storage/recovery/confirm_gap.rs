@@ -1,9 +1,10 @@
 //! Accepts a batch after a gap in the offsets only when what follows it confirms its offset (see [`crate::log::offset_gaps`]).
 
-use crate::io::File;
+use millrace_formats::record::batch::BatchHeader;
+use millrace_io::File;
+
 use crate::log::offset_gaps::is_contradicted;
 use crate::log::scan::{ScannedBatch, StopReason};
-use crate::record::batch::BatchHeader;
 use crate::storage::recovery::log_state::LogState;
 use crate::storage::recovery::segment_scan::ScannedSegment;
 use crate::wal::replay::RedoRecord;

@@ -1,7 +1,10 @@
 //! Gives a log a new generation when recovery has cut it, so that nothing which described the lost part applies to the records that
 //! take its place.
 
-use crate::io::{Env, File};
+use millrace_base::inject_fault;
+use millrace_formats::types::{LogId, Offset};
+use millrace_io::File;
+
 use crate::log::partition_metadata::PartitionMetadata;
 use crate::partition::RecoveredLog;
 use crate::shard::event::{Open, StorageError};
@@ -9,7 +12,6 @@ use crate::storage::open_files::log_path;
 use crate::storage::recovery::open_partition::{sync_dir, write_metadata};
 use crate::storage::scheduler::partition_dirs::PartitionDir;
 use crate::storage::{Storage, storage_error};
-use crate::types::{LogId, Offset};
 
 /// The log start offset that is recorded for a log.
 pub(crate) fn log_start(metadata: &PartitionMetadata, open: &Open) -> Option<Offset> {
@@ -43,8 +45,8 @@ impl StatedLog {
 }
 
 /// Records that the log continues in its next generation.
-pub(super) async fn begin_generation<E: Env>(
-    storage: &Storage<E>,
+pub(super) async fn begin_generation(
+    storage: &Storage,
     dir: &PartitionDir,
     metadata: PartitionMetadata,
     log: &mut RecoveredLog,

@@ -5,8 +5,10 @@
 //! smaller offset, the new segments are complete and take the place of all segments in their range (`LogLoader` and
 //! `LocalLog.replaceSegments` in Kafka).
 
-use crate::io::{Env, OpenMode};
-use crate::limits::INDEX_INTERVAL_BYTES_MIN;
+use millrace_base::limits::INDEX_INTERVAL_BYTES_MIN;
+use millrace_formats::types::Offset;
+use millrace_io::OpenMode;
+
 use crate::log::file_names::{FileKind, FileState, LogFileName};
 use crate::log::index::IndexRules;
 use crate::log::partition_metadata::PartitionMetadata;
@@ -19,11 +21,10 @@ use crate::storage::recovery::open_partition::write_metadata;
 use crate::storage::recovery::segment_scan::ScannedSegment;
 use crate::storage::scheduler::partition_dirs::PartitionDir;
 use crate::storage::storage_error;
-use crate::types::Offset;
 
 /// Completes the replacement if there is one. Returns the partition's metadata afterwards.
-pub(crate) async fn complete_kafka_swap<E: Env>(
-    storage: &Storage<E>,
+pub(crate) async fn complete_kafka_swap(
+    storage: &Storage,
     dir: &PartitionDir,
     metadata: PartitionMetadata,
 ) -> Result<PartitionMetadata, StorageError> {
@@ -64,8 +65,8 @@ pub(crate) async fn complete_kafka_swap<E: Env>(
 }
 
 /// Gives files their final names, one after the other.
-async fn rename_swaps<E: Env>(
-    storage: &Storage<E>,
+async fn rename_swaps(
+    storage: &Storage,
     dir: &PartitionDir,
     swaps: impl Iterator<Item = LogFileName>,
 ) -> Result<(), StorageError> {
@@ -81,8 +82,8 @@ async fn rename_swaps<E: Env>(
 }
 
 /// The offset after the last batch of a segment.
-async fn next_offset<E: Env>(
-    storage: &Storage<E>,
+async fn next_offset(
+    storage: &Storage,
     dir: &PartitionDir,
     name: LogFileName,
 ) -> Result<Offset, StorageError> {
@@ -90,7 +91,7 @@ async fn next_offset<E: Env>(
     let opened = storage.env().open(&path, OpenMode::ReadOnly).await;
     let file = opened.map_err(|error| storage_error("open", &path, error))?;
     let rules = IndexRules {
-        interval_bytes: INDEX_INTERVAL_BYTES_MIN,
+        interval_bytes: INDEX_INTERVAL_BYTES_MIN.get(),
         file_bytes_max: REBUILT_INDEX_BYTES_MAX,
     };
     let mut segment =

@@ -2,15 +2,18 @@
 
 use std::path::Path;
 
-use crate::io::{Env, File, OpenMode};
-use crate::limits::{BATCH_BYTES_MAX, READ_BYTES_MAX};
+use millrace_base::limits::{BATCH_BYTES_MAX, READ_BYTES_MAX};
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::record::layout::HEADER_BYTES;
+use millrace_formats::types::{LeaderEpoch, Offset, TimestampMs};
+use millrace_io::EnvFile;
+use millrace_io::{File, OpenMode};
+
 use crate::log::index::{IndexRules, SealedIndex, SegmentIndex};
 use crate::log::scan::{ScanRules, SegmentScanner, StopReason};
 use crate::log::segment::SealedSegment;
 use crate::partition::epochs::LeaderEpochs;
 use crate::partition::producers::RecentMarkers;
-use crate::record::batch::BatchHeader;
-use crate::record::layout::HEADER_BYTES;
 use crate::shard::event::StorageError;
 use crate::storage::Storage;
 use crate::storage::open_files::log_path;
@@ -19,7 +22,6 @@ use crate::storage::recovery::recover_log::RecoveryInput;
 use crate::storage::recovery::segment_scan::ScannedSegment;
 use crate::storage::recovery::segment_scan::{modification_time, read_chunk};
 use crate::storage::scheduler::partition_dirs::PartitionDir;
-use crate::types::{LeaderEpoch, Offset, TimestampMs};
 
 /// The batches from the last index entry to the end of a segment.
 struct UnindexedBatches {
@@ -51,7 +53,7 @@ async fn read_first_timestamp<F: File>(
     Ok(BatchHeader::parse_stored(&head).ok().map(|header| header.max_timestamp))
 }
 
-impl<E: Env> Storage<E> {
+impl Storage {
     /// Loads a sealed segment from its indexes. They must agree with its length, with the next segment's base offset, and
     /// with the batches after their last entry; otherwise returns None, and the segment has to be scanned.
     pub(crate) async fn load_if_consistent(
@@ -103,7 +105,7 @@ impl<E: Env> Storage<E> {
         base: Offset,
         rules: IndexRules,
         epochs: &LeaderEpochs,
-    ) -> Result<Option<(ScannedSegment<E::File>, RecentMarkers)>, StorageError> {
+    ) -> Result<Option<(ScannedSegment<EnvFile>, RecentMarkers)>, StorageError> {
         let Some((offsets, times)) = self.read_index_files(dir, base).await? else {
             return Ok(None);
         };
@@ -134,7 +136,7 @@ impl<E: Env> Storage<E> {
         &self,
         dir: &PartitionDir,
         base: Offset,
-    ) -> Result<(E::File, u64), StorageError> {
+    ) -> Result<(EnvFile, u64), StorageError> {
         let path = log_path(dir, base);
         let opened = self.env().open(&path, OpenMode::ReadWrite).await;
         let file = opened.map_err(|error| read_error("open", &path, error))?;
@@ -148,14 +150,14 @@ impl<E: Env> Storage<E> {
     async fn scan_unindexed_batches(
         &self,
         dir: &PartitionDir,
-        file: &E::File,
+        file: &EnvFile,
         base: Offset,
         index: &SealedIndex,
         bytes: u64,
     ) -> Result<Option<UnindexedBatches>, StorageError> {
         let last = index.offsets().len().checked_sub(1).and_then(|n| index.offsets().entry(n));
         let begin = last.map_or(0, |entry| u64::from(entry.position));
-        if bytes - begin > (BATCH_BYTES_MAX + READ_BYTES_MAX) as u64 {
+        if bytes - begin > (BATCH_BYTES_MAX + READ_BYTES_MAX.get()) as u64 {
             return Ok(None);
         }
         let mut scanner = SegmentScanner::new(ScanRules {
@@ -185,7 +187,7 @@ impl<E: Env> Storage<E> {
         }
         let end = scanner.finish();
         let after_first = bytes - begin - first_bytes.unwrap_or_default();
-        let is_index_complete = after_first <= READ_BYTES_MAX as u64;
+        let is_index_complete = after_first <= READ_BYTES_MAX.get() as u64;
         let is_whole =
             end.stop == StopReason::CleanEnd && end.position == bytes && is_index_complete;
         let next_offset = end.next_offset;

@@ -1,11 +1,12 @@
 //! The state that follows from the batches of a log: its end, its producers, its leader epochs.
 
+use millrace_formats::record::control::EndTransactionMarker;
+use millrace_formats::types::{LeaderEpoch, Offset};
+
 use crate::log::scan::ScannedBatch;
 use crate::log::transaction_index::AbortedTransaction;
 use crate::partition::epochs::LeaderEpochs;
 use crate::partition::producers::ProducerStates;
-use crate::record::control::EndTransactionMarker;
-use crate::types::{LeaderEpoch, Offset};
 
 /// See the module documentation.
 #[derive(Debug)]

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use millrace_formats::types::{Generation, LeaderEpoch, LogId, Offset, TopicId};
 
-use crate::io::Env;
 use crate::log::file_names::{FileKind, FileState, LogFileName};
 use crate::log::offset_gaps;
 use crate::log::partition_metadata::{LogChange, PARTITION_METADATA, PartitionMetadata};
@@ -36,7 +36,6 @@ use crate::storage::write::quarantine::{quarantine_end, quarantined_path};
 use crate::storage::write::replace_segments::swap_segment_files;
 use crate::storage::write::seal::replace_file;
 use crate::storage::write::shared_flush::Flushes;
-use crate::types::{Generation, LeaderEpoch, LogId, Offset, TopicId};
 
 /// The files in a partition's directory.
 #[derive(Debug, Default)]
@@ -65,8 +64,8 @@ impl DirListing {
 }
 
 /// Creates or recovers a partition.
-pub(crate) async fn open<E: Env>(
-    storage: &Storage<E>,
+pub(crate) async fn open(
+    storage: &Storage,
     dir: &DirGuard,
     open: Open,
 ) -> Result<RecoveredLog, StorageError> {
@@ -86,8 +85,8 @@ pub(crate) async fn open<E: Env>(
     Ok(recovered)
 }
 
-async fn open_dir<E: Env>(
-    storage: &Storage<E>,
+async fn open_dir(
+    storage: &Storage,
     dir: &PartitionDir,
     open: Open,
     flushes: &Flushes,
@@ -161,8 +160,8 @@ async fn open_dir<E: Env>(
 }
 
 /// Recovers the log from the files that belong to it.
-async fn recover<E: Env>(
-    storage: &Storage<E>,
+async fn recover(
+    storage: &Storage,
     dir: &PartitionDir,
     metadata: &mut PartitionMetadata,
     listing: &DirListing,
@@ -262,8 +261,8 @@ async fn recover<E: Env>(
 }
 
 /// Records up to which offset Kafka may have left gaps in the log. A segment that is missing after it is lost.
-async fn record_gaps_end<E: Env>(
-    storage: &Storage<E>,
+async fn record_gaps_end(
+    storage: &Storage,
     dir: &PartitionDir,
     metadata: &mut PartitionMetadata,
     gaps_end: Offset,
@@ -277,8 +276,8 @@ async fn record_gaps_end<E: Env>(
 }
 
 /// Makes sure that the partition has a directory of its own. Returns its metadata, if it has any yet.
-async fn identify_or_create_dir<E: Env>(
-    storage: &Storage<E>,
+async fn identify_or_create_dir(
+    storage: &Storage,
     dir: &PartitionDir,
     open: &Open,
     flushes: &Flushes,
@@ -298,8 +297,8 @@ async fn identify_or_create_dir<E: Env>(
 }
 
 /// Writes the metadata of a directory that has none.
-async fn create_metadata<E: Env>(
-    storage: &Storage<E>,
+async fn create_metadata(
+    storage: &Storage,
     dir: &PartitionDir,
     listing: &DirListing,
     open: &Open,
@@ -332,8 +331,8 @@ async fn create_metadata<E: Env>(
 }
 
 /// Completes replacements of segments that were interrupted after their commit point, also those of Apache Kafka.
-async fn complete_interrupted_swaps<E: Env>(
-    storage: &Storage<E>,
+async fn complete_interrupted_swaps(
+    storage: &Storage,
     dir: &PartitionDir,
     metadata: PartitionMetadata,
     listing: DirListing,
@@ -353,10 +352,7 @@ async fn complete_interrupted_swaps<E: Env>(
 }
 
 /// Reads and classifies the names in a directory.
-async fn list_files<E: Env>(
-    storage: &Storage<E>,
-    dir: &PartitionDir,
-) -> Result<DirListing, StorageError> {
+async fn list_files(storage: &Storage, dir: &PartitionDir) -> Result<DirListing, StorageError> {
     let entries = storage.env().list_dir(&dir.path).await;
     let entries = entries.map_err(|error| storage_error("list", &dir.path, error))?;
     let mut listing = DirListing::default();
@@ -394,8 +390,8 @@ fn are_names_durable(listing: &DirListing, checkpoint: Option<&SegmentCheckpoint
 }
 
 /// Removes the files that a pending truncation or restart makes obsolete. Returns what is left.
-async fn remove_cut_files<E: Env>(
-    storage: &Storage<E>,
+async fn remove_cut_files(
+    storage: &Storage,
     dir: &PartitionDir,
     metadata: &PartitionMetadata,
     listing: DirListing,
@@ -416,8 +412,8 @@ async fn remove_cut_files<E: Env>(
 
 /// Removes the segments that a truncation to `end_offset` removes completely, and the index files of the segment that it
 /// cuts. Recovery cuts the segment itself. Returns what is left.
-async fn remove_truncated_segments<E: Env>(
-    storage: &Storage<E>,
+async fn remove_truncated_segments(
+    storage: &Storage,
     dir: &PartitionDir,
     mut listing: DirListing,
     end_offset: Offset,
@@ -436,8 +432,8 @@ async fn remove_truncated_segments<E: Env>(
     Ok(listing)
 }
 
-pub(crate) async fn read_metadata<E: Env>(
-    storage: &Storage<E>,
+pub(crate) async fn read_metadata(
+    storage: &Storage,
     dir: &PartitionDir,
 ) -> Result<Option<PartitionMetadata>, StorageError> {
     let path = dir.path.join(PARTITION_METADATA);
@@ -449,8 +445,8 @@ pub(crate) async fn read_metadata<E: Env>(
     metadata.map(Some).map_err(|error| corruption_error("open", &path, error.to_string()))
 }
 
-pub(crate) async fn write_metadata<E: Env>(
-    storage: &Storage<E>,
+pub(crate) async fn write_metadata(
+    storage: &Storage,
     dir: &PartitionDir,
     metadata: &PartitionMetadata,
 ) -> Result<(), StorageError> {
@@ -458,8 +454,8 @@ pub(crate) async fn write_metadata<E: Env>(
 }
 
 /// Renames the directory of an earlier topic of the same name. Nothing shows that this topic was deleted.
-async fn quarantine<E: Env>(
-    storage: &Storage<E>,
+async fn quarantine(
+    storage: &Storage,
     dir: &PartitionDir,
     open: &Open,
     topic_id: TopicId,
@@ -475,8 +471,8 @@ async fn quarantine<E: Env>(
 }
 
 /// Removes leftovers, and index files without a segment.
-async fn remove_stale_files<E: Env>(
-    storage: &Storage<E>,
+async fn remove_stale_files(
+    storage: &Storage,
     dir: &PartitionDir,
     listing: &DirListing,
 ) -> Result<(), StorageError> {
@@ -489,16 +485,13 @@ async fn remove_stale_files<E: Env>(
     Ok(())
 }
 
-pub(super) async fn sync_dir<E: Env>(
-    storage: &Storage<E>,
-    dir: &PartitionDir,
-) -> Result<(), StorageError> {
+pub(super) async fn sync_dir(storage: &Storage, dir: &PartitionDir) -> Result<(), StorageError> {
     let synced = storage.env().sync_dir(&dir.path).await;
     synced.map_err(|error| storage_error("flush directory", &dir.path, error))
 }
 
-async fn remove_file<E: Env>(
-    storage: &Storage<E>,
+async fn remove_file(
+    storage: &Storage,
     dir: &PartitionDir,
     name: &str,
 ) -> Result<(), StorageError> {
@@ -509,8 +502,8 @@ async fn remove_file<E: Env>(
 
 /// Removes producer snapshots that are of no use: those outside the log, and those of earlier clean shutdowns, which do
 /// not belong to the start of a segment.
-async fn remove_stale_snapshots<E: Env>(
-    storage: &Storage<E>,
+async fn remove_stale_snapshots(
+    storage: &Storage,
     dir: &PartitionDir,
     snapshots: &BTreeSet<Offset>,
     bases: &BTreeSet<Offset>,
@@ -524,8 +517,8 @@ async fn remove_stale_snapshots<E: Env>(
 }
 
 /// Writes the epochs of a log that ends at `end`, unless they are stored.
-async fn update_epochs<E: Env>(
-    storage: &Storage<E>,
+async fn update_epochs(
+    storage: &Storage,
     dir: &PartitionDir,
     stored: Option<LeaderEpochs>,
     (current, end): (&LeaderEpochs, Offset),
@@ -547,8 +540,8 @@ fn lacks_empty_epoch(mut stored: LeaderEpochs, current: &LeaderEpochs, end: Offs
     old.epoch < new.epoch && old.start_offset <= end && stored == *current
 }
 
-pub(super) async fn write_epochs<E: Env>(
-    storage: &Storage<E>,
+pub(super) async fn write_epochs(
+    storage: &Storage,
     dir: &PartitionDir,
     current: &LeaderEpochs,
     deferred: Option<&Flushes>,
@@ -561,8 +554,8 @@ pub(super) async fn write_epochs<E: Env>(
 }
 
 /// Reads the leader epochs. None if there is no file, or it cannot be parsed.
-pub(crate) async fn read_epochs<E: Env>(
-    storage: &Storage<E>,
+pub(crate) async fn read_epochs(
+    storage: &Storage,
     dir: &PartitionDir,
 ) -> Result<Option<LeaderEpochs>, StorageError> {
     let path = dir.path.join(epochs::FILE_NAME);

@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_lite::future::BoxedLocal;
+use millrace_base::limits::BLOCK_BYTES;
+use millrace_io::join_all::join_all;
+use millrace_io::{Env, File, OpenMode};
 
-use crate::io::join_all::join_all;
-use crate::io::{Env, File, OpenMode};
-use crate::limits::BLOCK_BYTES;
 use crate::shard::event::StorageError;
 use crate::storage::limits::CONCURRENT_REDO_READS_MAX;
 use crate::storage::{corruption_error, read_error};
@@ -24,7 +24,7 @@ type ReadExtents = dyn Fn(Arc<WalExtents>) -> BoxedLocal<Result<Bytes, StorageEr
 pub struct RedoReader(Option<Rc<ReadExtents>>);
 
 impl RedoReader {
-    pub fn new<E: Env>(env: &E) -> Self {
+    pub fn new(env: &Env) -> Self {
         let env = env.clone();
         Self(Some(Rc::new(move |extents| {
             let env = env.clone();
@@ -40,7 +40,7 @@ impl RedoReader {
     }
 }
 
-async fn read_extents<E: Env>(env: &E, extents: &WalExtents) -> Result<Bytes, StorageError> {
+async fn read_extents(env: &Env, extents: &WalExtents) -> Result<Bytes, StorageError> {
     let mut bytes = Vec::with_capacity(extents.bytes());
     let ranges: Vec<_> = extents.ranges().collect();
     for in_one_file in ranges.chunk_by(|a, b| std::ptr::eq(a.0, b.0)) {
@@ -58,8 +58,8 @@ async fn read_extents<E: Env>(env: &E, extents: &WalExtents) -> Result<Bytes, St
 }
 
 /// Appends ranges of one file to `bytes`.
-async fn read_ranges<E: Env>(
-    env: &E,
+async fn read_ranges(
+    env: &Env,
     file: &OldWalFile,
     ranges: &[(&OldWalFile, Range<usize>)],
     bytes: &mut Vec<u8>,

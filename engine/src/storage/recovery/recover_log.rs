@@ -5,15 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use millrace_base::inject_fault;
+use millrace_base::limits::BLOCK_BYTES;
+use millrace_formats::types::{LeaderEpoch, Offset};
+use millrace_io::EnvFile;
+use millrace_io::File;
+use millrace_io::memory::align_down;
 
-use crate::io::{Env, File};
-use crate::limits::BLOCK_BYTES;
 use crate::log::file_names::{FileKind, PartitionDirectoryName};
 use crate::log::index::IndexRules;
 use crate::log::offset_checkpoint::CLEANER_OFFSETS;
 use crate::log::offset_gaps;
 use crate::log::segment::{OpenSegment, SealedSegment};
-use crate::memory::align_down;
 use crate::partition::commit::Seal;
 use crate::partition::epochs::LeaderEpochs;
 use crate::partition::producer_snapshot;
@@ -34,7 +37,6 @@ use crate::storage::recovery::transactions::TransactionIndexFiles;
 use crate::storage::scheduler::partition_dirs::PartitionDir;
 use crate::storage::write::seal::write_auxiliary_files;
 use crate::storage::write::shared_flush::Flushes;
-use crate::types::{LeaderEpoch, Offset};
 use crate::wal::replay::RedoRecord;
 
 /// Redo records by the segment's base offset, each list in the order in which they were written.
@@ -102,7 +104,7 @@ struct ExaminedSegment<F> {
     producer_snapshot: Bytes,
 }
 
-impl<E: Env> Storage<E> {
+impl Storage {
     /// Recovers a partition's log. Removes from `input` what turns out to be wrong.
     pub(crate) async fn recover(
         &self,
@@ -122,7 +124,7 @@ impl<E: Env> Storage<E> {
         let files = input.segments.range(scan_from..).copied();
         let bases: BTreeSet<Offset> =
             files.chain(input.redo.range(scan_from..).map(|(base, _)| *base)).collect();
-        let mut examined: Vec<ExaminedSegment<E::File>> = Vec::new();
+        let mut examined: Vec<ExaminedSegment<EnvFile>> = Vec::new();
         for &base in &bases {
             let next = bases.range(base + 1..).next().copied();
             let previous = examined.last_mut().map(|examined| &mut examined.segment);
@@ -179,7 +181,7 @@ impl<E: Env> Storage<E> {
         dir: &PartitionDir,
         input: &RecoveryInput,
         (mut sealed, mut state): (Vec<SealedSegment>, LogState),
-        (examined, mut last): (Vec<ExaminedSegment<E::File>>, ScannedSegment<E::File>),
+        (examined, mut last): (Vec<ExaminedSegment<EnvFile>>, ScannedSegment<EnvFile>),
     ) -> Result<RecoveredSegments, StorageError> {
         // Without flushes the end of a log may be torn anywhere, but not before a recovery point.
         let is_short = input.recovery_point.is_some_and(|point| point > last.next_offset);
@@ -363,9 +365,9 @@ impl<E: Env> Storage<E> {
         dir: &PartitionDir,
         input: &RecoveryInput,
         (base, next): (Offset, Option<Offset>),
-        previous: Option<&mut ScannedSegment<E::File>>,
+        previous: Option<&mut ScannedSegment<EnvFile>>,
         state: &mut LogState,
-    ) -> Result<Option<ScannedSegment<E::File>>, StorageError> {
+    ) -> Result<Option<ScannedSegment<EnvFile>>, StorageError> {
         let path = log_path(dir, base);
         if base != state.next_offset {
             // Compaction may have removed the last batches of the previous segment, but leaves no torn batch.
@@ -437,7 +439,7 @@ impl<E: Env> Storage<E> {
     async fn repair_segment(
         &self,
         dir: &PartitionDir,
-        segment: &mut ScannedSegment<E::File>,
+        segment: &mut ScannedSegment<EnvFile>,
         defers_flush: bool,
     ) -> Result<(), StorageError> {
         self.keep_aborted_in_corrupt_ranges(dir, segment).await?;
@@ -473,7 +475,7 @@ impl<E: Env> Storage<E> {
     /// Turns the last segment into the active one.
     async fn resume_active_segment(
         &self,
-        segment: ScannedSegment<E::File>,
+        segment: ScannedSegment<EnvFile>,
     ) -> Result<OpenSegment, StorageError> {
         let block = align_down(segment.valid_end);
         let partial_block = match &segment.file {

@@ -3,14 +3,16 @@
 use std::path::Path;
 
 use bytes::Bytes;
+use millrace_base::limits::BLOCK_BYTES;
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::types::{ShardId, TopicPartition};
+use millrace_io::EnvFile;
+use millrace_io::memory::align_down;
+use millrace_io::{Env, File};
 
-use crate::io::{Env, File};
-use crate::limits::BLOCK_BYTES;
 use crate::log::segment::SealedSegment;
-use crate::memory::align_down;
 use crate::partition::epochs::{EpochStart, LeaderEpochs};
 use crate::partition::segment_checkpoint::{self, SegmentCheckpoint};
-use crate::record::batch::BatchHeader;
 use crate::shard::event::StorageError;
 use crate::storage::Storage;
 use crate::storage::limits::SMALL_FILE_BYTES_MAX;
@@ -26,7 +28,6 @@ use crate::storage::scheduler::latest_wins_queue::QueuedWrite;
 use crate::storage::scheduler::partition_dirs::PartitionDir;
 use crate::storage::storage_error;
 use crate::storage::write::seal::replace_file;
-use crate::types::{ShardId, TopicPartition};
 use crate::wal::replay::RedoRecord;
 
 const FILE_PREFIX: &str = "millrace-segment-checkpoints-";
@@ -41,8 +42,8 @@ pub fn is_segment_checkpoints_file_name(name: &str) -> bool {
 ///
 /// # Errors
 /// If it cannot be read.
-pub async fn read_segment_checkpoints<E: Env>(
-    env: &E,
+pub async fn read_segment_checkpoints(
+    env: &Env,
     path: &Path,
 ) -> Result<Vec<(TopicPartition, SegmentCheckpoint)>, StorageError> {
     let read = none_if_missing(env.read_file(path, SMALL_FILE_BYTES_MAX).await);
@@ -58,8 +59,8 @@ pub async fn read_segment_checkpoints<E: Env>(
 }
 
 /// Writes the shard's segment checkpoints unless a newer write is queued.
-pub(crate) async fn write_segment_checkpoints<E: Env>(
-    storage: &Storage<E>,
+pub(crate) async fn write_segment_checkpoints(
+    storage: &Storage,
     queued: QueuedWrite,
     content: Bytes,
 ) -> Result<(), StorageError> {
@@ -74,10 +75,7 @@ pub(crate) async fn write_segment_checkpoints<E: Env>(
 ///
 /// # Errors
 /// If one cannot be removed.
-pub async fn remove_segment_checkpoints<E: Env>(
-    env: &E,
-    log_dir: &Path,
-) -> Result<(), StorageError> {
+pub async fn remove_segment_checkpoints(env: &Env, log_dir: &Path) -> Result<(), StorageError> {
     let entries = env.list_dir(log_dir).await;
     let entries = entries.map_err(|error| storage_error("list", log_dir, error))?;
     let mut is_any_removed = false;
@@ -101,14 +99,14 @@ pub(crate) struct ResumedLog<F> {
     pub state: LogState,
 }
 
-impl<E: Env> Storage<E> {
+impl Storage {
     /// Recovers a log from its segment checkpoint. None if there is no checkpoint, or it does not agree with what is on
     /// disk.
     pub(crate) async fn recover_from_checkpoint(
         &self,
         dir: &PartitionDir,
         input: &RecoveryInput,
-    ) -> Result<Option<ResumedLog<E::File>>, StorageError> {
+    ) -> Result<Option<ResumedLog<EnvFile>>, StorageError> {
         let Some(checkpoint) = input.segment_checkpoint.as_ref() else { return Ok(None) };
         let settings = self.settings();
         // Early releases also write checkpoints of segments with aborted transactions.
@@ -130,7 +128,7 @@ impl<E: Env> Storage<E> {
         dir: &PartitionDir,
         input: &RecoveryInput,
         checkpoint: &SegmentCheckpoint,
-    ) -> Result<Option<ResumedLog<E::File>>, StorageError> {
+    ) -> Result<Option<ResumedLog<EnvFile>>, StorageError> {
         let base = checkpoint.segment;
         let is_last = input.segments.last() == Some(&base);
         if !is_last || input.redo.keys().next_back().is_some_and(|redo| *redo > base) {
@@ -175,7 +173,7 @@ impl<E: Env> Storage<E> {
         dir: &PartitionDir,
         input: &RecoveryInput,
         checkpoint: &SegmentCheckpoint,
-    ) -> Result<Option<ScannedSegment<E::File>>, StorageError> {
+    ) -> Result<Option<ScannedSegment<EnvFile>>, StorageError> {
         let base = checkpoint.segment;
         let path = log_path(dir, base);
         let Some(file) = self.0.open_files.segment(dir, base).await? else { return Ok(None) };

@@ -3,16 +3,17 @@
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use millrace_base::limits::{BATCH_BYTES_MAX, BLOCK_BYTES, READ_BYTES_MAX};
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::types::{Offset, TimestampMs};
+use millrace_io::File;
+use millrace_io::memory::{align_down, align_up};
 
-use crate::io::File;
-use crate::limits::{BATCH_BYTES_MAX, BLOCK_BYTES, READ_BYTES_MAX};
 use crate::log::corruption::CorruptRange;
 use crate::log::index::{IndexRules, SegmentIndex};
 use crate::log::scan::{ScanRules, ScannedBatch, SegmentScanner, StopReason};
 use crate::log::transaction_index::AbortedTransaction;
-use crate::memory::{align_down, align_up};
 use crate::partition::segment_checkpoint::SegmentCheckpoint;
-use crate::record::batch::BatchHeader;
 use crate::shard::event::StorageError;
 use crate::storage::corruption_error;
 use crate::storage::limits::SEGMENT_FILE_BYTES_MAX;
@@ -21,7 +22,6 @@ use crate::storage::recovery::confirm_gap::HeldBatch;
 use crate::storage::recovery::log_state::LogState;
 use crate::storage::recovery::read_redo::RedoReader;
 use crate::storage::storage_error;
-use crate::types::{Offset, TimestampMs};
 use crate::wal::replay::RedoRecord;
 
 /// Bytes that the segment must contain and the file lacks.
@@ -308,8 +308,8 @@ pub async fn read_chunk<F: File>(
     to: u64,
 ) -> Result<Bytes, StorageError> {
     let start = align_down(at);
-    let len = align_up(to).saturating_sub(start).min(READ_BYTES_MAX as u64);
-    let len = usize::try_from(len).unwrap_or(READ_BYTES_MAX);
+    let len = align_up(to).saturating_sub(start).min(READ_BYTES_MAX.get() as u64);
+    let len = usize::try_from(len).unwrap_or(READ_BYTES_MAX.get());
     let read = file.read_at(start, len).await;
     let bytes = read.map_err(|error| read_error("read", path, error))?;
     let index = |position: u64| usize::try_from(position - start).unwrap_or(usize::MAX);

@@ -1,17 +1,18 @@
 //! Finds the next valid batch after corruption in a segment.
 
-use crate::io::File;
-use crate::limits::BATCH_BYTES_MAX;
+use millrace_base::limits::BATCH_BYTES_MAX;
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::record::batches::first_offset;
+use millrace_formats::types::Offset;
+use millrace_io::File;
+
 use crate::log::corruption::CorruptRange;
 use crate::log::scan::{CorruptionKind, CorruptionProbe, ScanRules, SegmentScanner, StopReason};
-use crate::record::batch::BatchHeader;
-use crate::record::batches::first_offset;
 use crate::shard::event::StorageError;
 use crate::storage::corruption_error;
 use crate::storage::recovery::log_state::LogState;
 use crate::storage::recovery::segment_scan::ScannedSegment;
 use crate::storage::recovery::segment_scan::read_chunk;
-use crate::types::Offset;
 use crate::wal::replay::RedoRecord;
 
 impl<F: File> ScannedSegment<F> {

@@ -3,10 +3,13 @@
 //! A log start that is too high deletes remote segments, and one that is too low only fails reads. In doubt, recovery chooses the lower one,
 //! and the list of remote segments corrects it later.
 
-use crate::io::{Env, File};
-use crate::limits::CATALOG_RESERVED_BYTES;
+use millrace_base::inject_fault;
+use millrace_base::limits::CATALOG_RESERVED_BYTES;
+use millrace_formats::types::Offset;
+use millrace_io::File;
+use millrace_io::memory::align_up;
+
 use crate::log::partition_metadata::{LogChange, PartitionMetadata};
-use crate::memory::align_up;
 use crate::partition::RecoveredLog;
 use crate::partition::epochs::LeaderEpochs;
 use crate::partition::remote_producers::MissingSnapshot;
@@ -18,12 +21,11 @@ use crate::storage::recovery::open_partition::{sync_dir, write_epochs, write_met
 use crate::storage::scheduler::partition_dirs::PartitionDir;
 use crate::storage::write::seal::write_producer_snapshot;
 use crate::storage::write::shared_flush::Flushes;
-use crate::types::Offset;
 
 /// Finds the start of a tiered log, before recovery changes its files. `recorded` comes from checkpoint files. The result may exceed the first
 /// segment, which then counts instead.
-pub(super) async fn find_remote_start<E: Env>(
-    storage: &Storage<E>,
+pub(super) async fn find_remote_start(
+    storage: &Storage,
     dir: &PartitionDir,
     metadata: &mut PartitionMetadata,
     recorded: Option<Offset>,
@@ -48,8 +50,8 @@ pub(super) async fn find_remote_start<E: Env>(
 }
 
 /// What is known of the remote part of a recovered log.
-pub(super) async fn recovered_tier<E: Env>(
-    storage: &Storage<E>,
+pub(super) async fn recovered_tier(
+    storage: &Storage,
     dir: &PartitionDir,
     is_on: bool,
     metadata: &PartitionMetadata,
@@ -72,8 +74,8 @@ pub(super) async fn recovered_tier<E: Env>(
 
 /// Makes a log continue after a remote segment. Its files have been removed under a pending restart, which a crash would complete. The commit
 /// point replaces that by a truncation, whose completion creates the empty segment.
-pub(super) async fn rebuild_log<E: Env>(
-    storage: &Storage<E>,
+pub(super) async fn rebuild_log(
+    storage: &Storage,
     dir: &PartitionDir,
     metadata: &mut PartitionMetadata,
     rebuild: &Rebuild,
@@ -95,14 +97,14 @@ pub(super) async fn rebuild_log<E: Env>(
 }
 
 /// Reserves space after a log of `__remote_log_metadata` before its first append, which may come only when the disk is full.
-pub(super) async fn reserve_for_uploads<E: Env>(
-    storage: &Storage<E>,
+pub(super) async fn reserve_for_uploads(
+    storage: &Storage,
     dir: &PartitionDir,
     mut log: RecoveredLog,
 ) -> Result<RecoveredLog, StorageError> {
     let _permit = storage.0.write_permits.acquire().await;
     let (base, len) =
-        (log.active.base_offset, align_up(log.active.bytes()) + CATALOG_RESERVED_BYTES);
+        (log.active.base_offset, align_up(log.active.bytes()) + CATALOG_RESERVED_BYTES.get());
     let opened = async {
         let file = storage.0.open_files.segment_or_create(dir, base).await?;
         storage.writable_segment(dir, base, file).await

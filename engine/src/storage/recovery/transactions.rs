@@ -3,7 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::io::Env;
+use millrace_formats::types::{Offset, TopicId};
+use millrace_io::EnvFile;
+
 use crate::log::index::IndexRules;
 use crate::log::partition_metadata::PartitionMetadata;
 use crate::log::segment::SealedSegment;
@@ -20,7 +22,6 @@ use crate::storage::recovery::segment_scan::ScannedSegment;
 use crate::storage::scheduler::partition_dirs::PartitionDir;
 use crate::storage::write::seal::write_producer_snapshot;
 use crate::storage::write::shared_flush::Flushes;
-use crate::types::{Offset, TopicId};
 
 /// The program that last wrote the transaction indexes of a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,7 +53,7 @@ enum IndexRepair {
     Rebuild,
 }
 
-impl<E: Env> Storage<E> {
+impl Storage {
     /// Recovers a log and its transaction indexes. Records in `metadata`, also on disk, when these can be trusted from now on.
     pub(crate) async fn recover_with_transactions(
         &self,
@@ -116,7 +117,7 @@ impl<E: Env> Storage<E> {
         &self,
         dir: &PartitionDir,
         files: &TransactionIndexFiles,
-        segment: &mut ScannedSegment<E::File>,
+        segment: &mut ScannedSegment<EnvFile>,
         producers: &[ProducerSnapshotEntry],
     ) -> Result<bool, StorageError> {
         match (files.origin, files.segments.contains(&segment.base_offset)) {
@@ -135,7 +136,7 @@ impl<E: Env> Storage<E> {
     pub(crate) async fn keep_aborted_in_corrupt_ranges(
         &self,
         dir: &PartitionDir,
-        segment: &mut ScannedSegment<E::File>,
+        segment: &mut ScannedSegment<EnvFile>,
     ) -> Result<(), StorageError> {
         let ScannedSegment { base_offset, next_offset, corrupt_ranges, aborted, .. } = segment;
         if corrupt_ranges.is_empty() {
@@ -290,7 +291,7 @@ impl<E: Env> Storage<E> {
         rules: IndexRules,
         sealed: &SealedSegment,
         producers: &mut ProducerStates,
-    ) -> Result<ScannedSegment<E::File>, StorageError> {
+    ) -> Result<ScannedSegment<EnvFile>, StorageError> {
         let (base, next) = (sealed.base_offset, sealed.next_offset);
         let file = self.0.open_files.segment(dir, base).await?;
         let path = log_path(dir, base);

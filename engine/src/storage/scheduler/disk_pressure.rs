@@ -8,12 +8,12 @@ use std::path::Path;
 use std::task::{Poll, Waker};
 
 use futures_lite::future;
+use millrace_base::limits::{FULL_DISK_RETRY_MS, IMMEDIATE_DELETION_MS};
+use millrace_formats::types::Nanos;
+use millrace_io::Env;
 
-use crate::io::Env;
-use crate::limits::{FULL_DISK_RETRY_MS, IMMEDIATE_DELETION_MS};
 use crate::shard::event::StorageError;
 use crate::storage::{Storage, is_full, storage_error};
-use crate::types::Nanos;
 
 #[derive(Debug, Default)]
 pub struct DiskPressure {
@@ -38,7 +38,7 @@ impl DiskPressure {
     }
 
     /// Waits until `at`, or until the disk is full.
-    pub async fn delay_deletion<E: Env>(&self, env: &E, at: Nanos) {
+    pub async fn delay_deletion(&self, env: &Env, at: Nanos) {
         let disk_full = poll_fn(|context| {
             if self.is_active(env.now()) {
                 return Poll::Ready(());
@@ -50,7 +50,7 @@ impl DiskPressure {
     }
 }
 
-impl<E: Env> Storage<E> {
+impl Storage {
     /// Repeats an operation until the disk has space for it or the broker stops. On a copy-on-write file system, even removing a file
     /// or flushing a directory needs space.
     pub(crate) async fn retry_while_full<T>(

@@ -13,7 +13,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 
-use crate::io::taken_names::TakenName;
+use millrace_io::taken_names::TakenName;
+
 use crate::storage::scheduler::latest_wins_queue::LatestWinsQueue;
 use crate::storage::scheduler::semaphore::Semaphore;
 use crate::storage::sealed_files::SealedFiles;
@@ -202,8 +203,9 @@ impl PartitionDirs {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use futures_lite::future::{block_on, poll_once};
+
+    use super::*;
 
     #[test]
     fn new_incarnation_waits_until_the_old_one_is_removed() {

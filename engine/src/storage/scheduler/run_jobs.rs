@@ -4,10 +4,11 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::io::Env;
-use crate::io::taken_names::{Removal, wait_for_removals};
+use millrace_formats::record::convert::convert_produce;
+use millrace_io::Env;
+use millrace_io::taken_names::{Removal, wait_for_removals};
+
 use crate::partition::AppendError;
-use crate::record::convert::convert_produce;
 use crate::shard::event::{Conversion, ConvertedBatch, Event, Job, Open, StorageError};
 use crate::shard::tiering::job::TieringWork;
 use crate::storage::Storage;
@@ -68,7 +69,7 @@ impl Drop for RunningJobGuard {
     }
 }
 
-impl<E: Env> Storage<E> {
+impl Storage {
     pub(in crate::storage) fn track_running(&self) -> RunningJobGuard {
         self.0.running_jobs.set(self.0.running_jobs.get() + 1);
         let storage = self.clone();
@@ -300,7 +301,7 @@ impl<E: Env> Storage<E> {
 }
 
 /// Converts a batch on a helper thread, because compressing takes long.
-async fn convert<E: Env>(env: &E, conversion: Conversion) -> Result<ConvertedBatch, AppendError> {
+async fn convert(env: &Env, conversion: Conversion) -> Result<ConvertedBatch, AppendError> {
     let Conversion { records, rules, target, now_ms, .. } = conversion;
     let work = move || convert_produce(&records, &rules, target, now_ms);
     let result = env.compute_for_client(work).await.map_err(|error| {

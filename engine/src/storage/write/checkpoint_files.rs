@@ -9,9 +9,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use millrace_formats::types::{Offset, ShardId};
+use millrace_io::Env;
+use millrace_io::write_progress::WriteKind;
 
-use crate::io::Env;
-use crate::io::write_progress::WriteKind;
 use crate::log::offset_checkpoint::{
     LogOffsets, PartitionOffset, format_log_offsets, merge_offsets, parse_log_offsets,
     parse_offsets,
@@ -28,7 +29,6 @@ use crate::storage::scheduler::latest_wins_queue::QueuedWrite;
 use crate::storage::scheduler::partition_dirs::DirGuard;
 use crate::storage::storage_error;
 use crate::storage::write::seal::replace_file;
-use crate::types::{Offset, ShardId};
 
 /// The file of recovery points that a clean shutdown writes.
 pub const CLEAN_SHUTDOWN_RECOVERY_POINTS: &str = "millrace-recovery-points";
@@ -55,8 +55,8 @@ pub fn parse_checkpoint(text: &str) -> Result<LogOffsets, TextFileError> {
 
 /// Writes the leader epochs of a partition unless a newer write is queued. It waits while the disk is full, because the shard requests
 /// the file only when an epoch begins.
-pub(crate) async fn write_epochs<E: Env>(
-    storage: &Storage<E>,
+pub(crate) async fn write_epochs(
+    storage: &Storage,
     dir: &DirGuard,
     mut queued: QueuedWrite,
     text: Bytes,
@@ -105,8 +105,8 @@ impl CheckpointWriters {
 }
 
 /// Writes one of the shard's files of offsets unless a newer write is queued. Returns whether it did.
-pub(crate) async fn write_offsets<E: Env>(
-    storage: &Storage<E>,
+pub(crate) async fn write_offsets(
+    storage: &Storage,
     file: CheckpointFile,
     queued: QueuedWrite,
     entries: &LogOffsets,
@@ -162,8 +162,8 @@ pub fn is_offsets_file_name(file: CheckpointFile, name: &str) -> bool {
 ///
 /// # Errors
 /// If a file cannot be read or parsed.
-pub async fn read_offsets<E: Env>(
-    env: &E,
+pub async fn read_offsets(
+    env: &Env,
     log_dir: &Path,
     file: CheckpointFile,
 ) -> Result<Option<LogOffsets>, StorageError> {
@@ -192,8 +192,8 @@ pub async fn read_offsets<E: Env>(
 ///
 /// # Errors
 /// If it cannot be read or parsed.
-pub async fn read_offsets_by_name<E: Env>(
-    env: &E,
+pub async fn read_offsets_by_name(
+    env: &Env,
     log_dir: &Path,
     name: &str,
 ) -> Result<Option<OffsetsByName>, StorageError> {
@@ -203,8 +203,8 @@ pub async fn read_offsets_by_name<E: Env>(
     Ok(offsets.map(|offsets| offsets.into_iter().map(by_name).collect()))
 }
 
-pub(crate) async fn read_text_file<E: Env, T>(
-    env: &E,
+pub(crate) async fn read_text_file<T>(
+    env: &Env,
     path: &Path,
     parse: impl Fn(&str) -> Result<T, TextFileError>,
 ) -> Result<Option<T>, StorageError> {

@@ -3,19 +3,21 @@
 use std::path::PathBuf;
 
 use bytes::Bytes;
+use millrace_base::inject_fault;
+use millrace_base::limits::SEGMENT_WRITE_BYTES;
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::types::{Offset, TimestampMs};
+use millrace_io::EnvFile;
+use millrace_io::memory::Buffer;
+use millrace_io::{File, OpenMode};
 
-use crate::io::{Env, File, OpenMode};
-use crate::limits::SEGMENT_WRITE_BYTES;
 use crate::log::file_names::{FileKind, FileState, LogFileName};
 use crate::log::index::{IndexRules, SegmentIndex};
 use crate::log::segment::SealedSegment;
-use crate::memory::Buffer;
-use crate::record::batch::BatchHeader;
 use crate::shard::event::StorageError;
 use crate::storage::scheduler::partition_dirs::PartitionDir;
 use crate::storage::write::seal::replace_file;
 use crate::storage::{Storage, none_if_missing, storage_error};
-use crate::types::{Offset, TimestampMs};
 
 /// Files of a segment that are replaced together with its log. The log comes last: once it has its final name, all others
 /// have theirs.
@@ -29,8 +31,8 @@ pub(crate) fn cleaned_path(dir: &PartitionDir, base_offset: Offset, kind: FileKi
 }
 
 /// Removes what an abandoned cleaning has written. If that fails, the next start does it.
-pub(crate) async fn remove_cleaned_files<E: Env>(
-    storage: &Storage<E>,
+pub(crate) async fn remove_cleaned_files(
+    storage: &Storage,
     dir: &PartitionDir,
     base_offset: Offset,
 ) {
@@ -40,11 +42,11 @@ pub(crate) async fn remove_cleaned_files<E: Env>(
 }
 
 /// Writes batches with large aligned writes.
-pub(crate) struct CleanedSegmentWriter<'a, E: Env> {
-    storage: &'a Storage<E>,
+pub(crate) struct CleanedSegmentWriter<'a> {
+    storage: &'a Storage,
     dir: &'a PartitionDir,
     path: PathBuf,
-    file: E::File,
+    file: EnvFile,
     index: SegmentIndex,
     buffer: Buffer,
     filled: usize,
@@ -54,9 +56,9 @@ pub(crate) struct CleanedSegmentWriter<'a, E: Env> {
     first_timestamp: Option<TimestampMs>,
 }
 
-impl<'a, E: Env> CleanedSegmentWriter<'a, E> {
+impl<'a> CleanedSegmentWriter<'a> {
     pub async fn create(
-        storage: &'a Storage<E>,
+        storage: &'a Storage,
         dir: &'a PartitionDir,
         base_offset: Offset,
         index_rules: IndexRules,
@@ -66,7 +68,7 @@ impl<'a, E: Env> CleanedSegmentWriter<'a, E> {
         removed.map_err(|error| storage_error("remove", &path, error))?;
         let created = storage.env().open(&path, OpenMode::CreateNew).await;
         let file = created.map_err(|error| storage_error("create", &path, error))?;
-        let buffer = storage.env().pool().buffer(SEGMENT_WRITE_BYTES);
+        let buffer = storage.env().pool().buffer(SEGMENT_WRITE_BYTES.get());
         let index = SegmentIndex::new(base_offset, index_rules);
         let (filled, position, first_timestamp) = (0, 0, None);
         Ok(Self { storage, dir, path, file, index, buffer, filled, position, first_timestamp })
@@ -107,7 +109,7 @@ impl<'a, E: Env> CleanedSegmentWriter<'a, E> {
     }
 
     async fn write_buffer(&mut self) -> Result<(), StorageError> {
-        let empty = self.storage.env().pool().buffer(SEGMENT_WRITE_BYTES);
+        let empty = self.storage.env().pool().buffer(SEGMENT_WRITE_BYTES.get());
         let full = std::mem::replace(&mut self.buffer, empty);
         let slices = vec![full.into_aligned_slice()];
         // Flushed one by one, so that commits do not wait for many of them.

@@ -1,18 +1,17 @@
 //! Writes an entry to the write-ahead log.
 
-use crate::io::write_progress::WriteKind;
-use crate::io::{Env, File};
-use crate::memory::AlignedSlice;
+use millrace_base::inject_fault;
+use millrace_io::File;
+use millrace_io::memory::AlignedSlice;
+use millrace_io::write_progress::WriteKind;
+
 use crate::shard::event::{Commit, StorageError, WalWrite};
 use crate::storage::Storage;
 use crate::storage::storage_error;
 use crate::storage::write::wal_file::wal_file_path;
 
 /// Writes the entry, and flushes it if acknowledgements depend on that.
-pub(crate) async fn commit<E: Env>(
-    storage: &Storage<E>,
-    commit: Commit,
-) -> Result<(), StorageError> {
+pub(crate) async fn commit(storage: &Storage, commit: Commit) -> Result<(), StorageError> {
     let Commit { wal: WalWrite { position, slices }, fsync } = commit;
     let _running = storage.begin_write(WriteKind::Wal);
     let path = || wal_file_path(storage.settings(), position.file);

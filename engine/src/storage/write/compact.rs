@@ -7,18 +7,19 @@
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
+use millrace_base::limits::BATCH_BYTES_MAX;
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::types::{Nanos, Offset};
+
 use crate::compaction::filter::{InvalidBatch, KeyCollector, RecordFilter, RetentionRules};
 use crate::compaction::groups::group_segments;
 use crate::compaction::offset_map::OffsetMap;
 use crate::compaction::transactions::Transactions;
-use crate::io::Env;
-use crate::limits::BATCH_BYTES_MAX;
 use crate::log::index::IndexRules;
 use crate::log::scan::{ScanRules, ScannedBatch, SegmentScanner, StopReason};
 use crate::log::segment::SealedSegment;
 use crate::log::transaction_index::{AbortedTransaction, sort_by_marker};
 use crate::partition::append::index_rules;
-use crate::record::batch::BatchHeader;
 use crate::shard::event::{Compaction, CompactionSummary, Event, StorageError};
 use crate::storage::open_files::log_path;
 use crate::storage::recovery::segment_scan::read_chunk;
@@ -27,14 +28,13 @@ use crate::storage::transaction_indexes::IndexPage;
 use crate::storage::write::cleaned_segment::{CleanedSegmentWriter, remove_cleaned_files};
 use crate::storage::write::replace_segments::{NewSegment, load_metadata, replace_segments};
 use crate::storage::{Abort, Storage, corruption_error};
-use crate::types::{Nanos, Offset};
 
 /// The longest time without a check whether the cleaning has to end, in milliseconds.
 const PAUSE_MS_MAX: u64 = 50;
 
 /// Runs the job. Returns none if it was cancelled.
-pub(crate) async fn compact<E: Env>(
-    storage: &Storage<E>,
+pub(crate) async fn compact(
+    storage: &Storage,
     dir: &PartitionDir,
     mut request: Compaction,
     emit: &dyn Fn(Event),
@@ -56,8 +56,8 @@ pub(crate) async fn compact<E: Env>(
     }
 }
 
-struct LogCleaner<'a, E: Env> {
-    storage: &'a Storage<E>,
+struct LogCleaner<'a> {
+    storage: &'a Storage,
     dir: &'a PartitionDir,
     index_rules: IndexRules,
     bytes_per_second: Option<u64>,
@@ -87,7 +87,7 @@ impl Rewrite {
     }
 }
 
-impl<E: Env> LogCleaner<'_, E> {
+impl LogCleaner<'_> {
     async fn run(
         mut self,
         request: Compaction,

@@ -6,8 +6,11 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::io::{Env, File, OpenMode};
-use crate::limits::{BATCH_BYTES_MAX, BLOCK_BYTES, SEGMENT_WRITE_BYTES};
+use millrace_base::limits::{BATCH_BYTES_MAX, BLOCK_BYTES, SEGMENT_WRITE_BYTES};
+use millrace_formats::types::{Offset, TopicId, Uuid};
+use millrace_io::EnvFile;
+use millrace_io::{Env, File, OpenMode};
+
 use crate::log::file_names::{DirectoryKind, FileKind, LogFileName, renamed_directory_name};
 use crate::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
 use crate::log::scan::{ScanRules, SegmentScanner};
@@ -20,7 +23,6 @@ use crate::storage::write::delete::deleted_path;
 use crate::storage::write::replace_segments::load_metadata;
 use crate::storage::write::seal::replace_file;
 use crate::storage::{Storage, corruption_error, none_if_missing, storage_error};
-use crate::types::{Offset, TopicId, Uuid};
 
 /// The files that belong to a sealed segment, apart from its log.
 const AUXILIARY_KINDS: [FileKind; 4] = [
@@ -31,17 +33,17 @@ const AUXILIARY_KINDS: [FileKind; 4] = [
 ];
 
 /// A copy of a partition that is being made.
-pub(crate) struct LogCopy<E: Env> {
-    storage: Storage<E>,
+pub(crate) struct LogCopy {
+    storage: Storage,
     source: DirGuard,
     /// The directory of the copy.
     path: PathBuf,
 }
 
-impl<E: Env> LogCopy<E> {
+impl LogCopy {
     /// A copy of the partition in the directory `source`, which must be open, in the log directory `target`.
     pub fn new(
-        storage: &Storage<E>,
+        storage: &Storage,
         source: &Arc<Path>,
         target: &Path,
         (topic, partition): (&str, i32),
@@ -168,7 +170,7 @@ impl<E: Env> LogCopy<E> {
         while position < bytes {
             let Some(source) = &source else { return Ok(false) };
             // A flush waits for earlier writes, so small writes that are flushed at once keep commits in that log directory fast.
-            let end = bytes.min(position + SEGMENT_WRITE_BYTES as u64);
+            let end = bytes.min(position + SEGMENT_WRITE_BYTES.get() as u64);
             let chunk = read_chunk(source, &from, position, end).await?;
             let written = write_chunk(env, &target, position, &chunk).await;
             written.map_err(failed("write or flush"))?;
@@ -211,7 +213,7 @@ impl<E: Env> LogCopy<E> {
     }
 }
 
-impl<E: Env> Storage<E> {
+impl Storage {
     /// Removes an abandoned copy. If that fails, the next start does it.
     pub(crate) async fn remove_copy(&self, copy: &Path) {
         // A copy without some of its files must not look like a complete one.
@@ -225,9 +227,9 @@ impl<E: Env> Storage<E> {
 }
 
 /// Writes bytes durably at a block boundary, and zeros up to the next one.
-pub(super) async fn write_chunk<E: Env>(
-    env: &E,
-    file: &E::File,
+pub(super) async fn write_chunk(
+    env: &Env,
+    file: &EnvFile,
     position: u64,
     chunk: &[u8],
 ) -> std::io::Result<()> {
@@ -239,8 +241,8 @@ pub(super) async fn write_chunk<E: Env>(
 }
 
 /// Turns a complete copy into the directory of its partition.
-pub(crate) async fn adopt_copy<E: Env>(
-    storage: &Storage<E>,
+pub(crate) async fn adopt_copy(
+    storage: &Storage,
     dir: &PartitionDir,
     copy: &Path,
 ) -> Result<(), StorageError> {

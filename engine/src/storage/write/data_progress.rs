@@ -3,7 +3,9 @@
 
 use std::path::Path;
 
-use crate::io::{DirEntry, Env};
+use millrace_formats::types::{ShardId, Uuid};
+use millrace_io::{DirEntry, Env};
+
 use crate::log::offset_checkpoint::LogOffsets;
 use crate::log::wal_identity::data_progress_key;
 use crate::shard::event::{CheckpointFile, StorageError};
@@ -12,11 +14,10 @@ use crate::storage::write::checkpoint_files::{
     format_checkpoint, offsets_file_name, parse_checkpoint, read_text_file,
 };
 use crate::storage::write::seal::replace_file;
-use crate::types::{ShardId, Uuid};
 
 const FILE_PREFIX: &str = "millrace-data-progress-";
 
-impl<E: Env> Storage<E> {
+impl Storage {
     /// Makes the recovery points count their writes, in the log directory and in the WAL directory with this id.
     pub fn link_wal_volume(&self, wal_id: Uuid) {
         self.0.data_progress.set(Some((data_progress_key(wal_id, self.settings().shard), 0)));
@@ -42,8 +43,8 @@ impl<E: Env> Storage<E> {
 }
 
 /// Whether a log directory is older than the WAL directory with these entries says. A corrupt file proves nothing.
-pub(crate) async fn is_log_dir_behind<E: Env>(
-    env: &E,
+pub(crate) async fn is_log_dir_behind(
+    env: &Env,
     log_dir: &Path,
     wal_id: Uuid,
     wal_entries: &[DirEntry],

@@ -6,9 +6,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use futures_lite::future;
+use millrace_formats::types::{Nanos, Uuid};
+use millrace_io::taken_names::wait_for_removals;
 
-use crate::io::Env;
-use crate::io::taken_names::wait_for_removals;
 use crate::log::file_names::renamed_directory_name;
 use crate::log::file_names::{
     DirectoryKind, FileKind, FileState, LogFileName, PartitionDirectoryName,
@@ -24,11 +24,10 @@ use crate::storage::scheduler::partition_dirs::DirRemoval;
 use crate::storage::scheduler::run_jobs::RunningJobGuard;
 use crate::storage::scheduler::semaphore::Acquire;
 use crate::storage::storage_error;
-use crate::types::{Nanos, Uuid};
 
 /// Deletes segments from the start of a log.
-pub(crate) async fn delete_segments<E: Env>(
-    storage: &Storage<E>,
+pub(crate) async fn delete_segments(
+    storage: &Storage,
     (dir, turn): (DirGuard, Acquire),
     segments: &[SealedSegment],
     at: Nanos,
@@ -76,8 +75,8 @@ pub(crate) async fn delete_segments<E: Env>(
 
 /// Renames the files of a segment, durably. Segments are renamed one by one, oldest first, and the log before its other
 /// files, so that a crash leaves a log without holes. Returns the new paths.
-async fn rename_segment<E: Env>(
-    storage: &Storage<E>,
+async fn rename_segment(
+    storage: &Storage,
     dir: &DirGuard,
     segment: &SealedSegment,
 ) -> Result<Vec<PathBuf>, StorageError> {
@@ -120,8 +119,8 @@ async fn rename_segment<E: Env>(
 
 /// Runs the removal of a partition's directory, and reports its end. The metadata of all shards wait for the report, so it comes earlier
 /// if the disk hangs or is full. Returns `None` after a failure.
-pub(super) async fn report_removal<E: Env, T>(
-    storage: &Storage<E>,
+pub(super) async fn report_removal<T>(
+    storage: &Storage,
     emit: &dyn Fn(Event),
     removal: impl Future<Output = Result<T, StorageError>>,
 ) -> Option<T> {
@@ -145,8 +144,8 @@ pub(super) async fn report_removal<E: Env, T>(
 }
 
 /// Deletes a partition's directory.
-pub(crate) async fn delete_partition<E: Env>(
-    storage: &Storage<E>,
+pub(crate) async fn delete_partition(
+    storage: &Storage,
     removal: DirRemoval,
     at: Nanos,
     running: RunningJobGuard,
@@ -168,8 +167,8 @@ pub(crate) async fn delete_partition<E: Env>(
 }
 
 /// Renames a directory, durably. Returns the new path, or none if there is no directory any more.
-async fn rename_dir<E: Env>(
-    storage: &Storage<E>,
+async fn rename_dir(
+    storage: &Storage,
     removal: &DirRemoval,
 ) -> Result<Option<PathBuf>, StorageError> {
     storage.end_incarnation(removal).await;
@@ -201,7 +200,7 @@ async fn rename_dir<E: Env>(
     Ok(renamed.map(|()| target))
 }
 
-impl<E: Env> Storage<E> {
+impl Storage {
     /// Waits for the removals of a directory that have begun.
     pub(crate) async fn wait_until_removed(&self, dir: &Arc<Path>) {
         let removals = self.0.disk_queues.borrow().taken_names.removals_of(dir);
@@ -221,7 +220,7 @@ impl<E: Env> Storage<E> {
 }
 
 /// The name of a directory until it is removed.
-pub(super) fn deleted_path<E: Env>(storage: &Storage<E>, path: &Path) -> PathBuf {
+pub(super) fn deleted_path(storage: &Storage, path: &Path) -> PathBuf {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let random = || u128::from(storage.env().random());
     let unique = Uuid(random() << 64 | random());

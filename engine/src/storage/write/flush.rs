@@ -1,17 +1,17 @@
 //! Flushes the tails of partitions to their segments.
 
-use crate::io::Env;
-use crate::limits::SEGMENT_WRITE_BYTES;
+use millrace_base::limits::SEGMENT_WRITE_BYTES;
+use millrace_formats::types::TopicPartition;
+
 use crate::partition::commit::SegmentWrite;
 use crate::shard::event::{Event, StorageError, WritePriority, WrittenSegment};
 use crate::storage::Storage;
 use crate::storage::scheduler::partition_dirs::DirGuard;
 use crate::storage::write::segment_write::WriteOptions;
-use crate::types::TopicPartition;
 
 /// Runs the job.
-pub(crate) async fn flush<E: Env>(
-    storage: &Storage<E>,
+pub(crate) async fn flush(
+    storage: &Storage,
     dir: &DirGuard,
     partition: TopicPartition,
     writes: Vec<SegmentWrite>,
@@ -27,7 +27,7 @@ pub(crate) async fn flush<E: Env>(
     if options.truncate_to_content
         && storage.has_many_jobs()
         && let [write] = writes.as_slice()
-        && write.bytes() <= SEGMENT_WRITE_BYTES as u64
+        && write.bytes() <= SEGMENT_WRITE_BYTES.get() as u64
     {
         let result = Box::pin(trim_among_many(storage, dir, writes, options)).await;
         return Event::SegmentsWritten { partition, written, result };
@@ -46,8 +46,8 @@ pub(crate) async fn flush<E: Env>(
 }
 
 /// Completes the active segment of one of many partitions that are idle or being closed. They share flushes once the broker is stopping.
-async fn trim_among_many<E: Env>(
-    storage: &Storage<E>,
+async fn trim_among_many(
+    storage: &Storage,
     dir: &DirGuard,
     writes: Vec<SegmentWrite>,
     mut options: WriteOptions,

@@ -7,11 +7,12 @@ use std::io;
 use std::path::Path;
 
 use futures_lite::future;
+use millrace_base::limits::{REMOVAL_PAUSE_FACTOR, REMOVAL_STEP_BYTES};
+use millrace_formats::types::Nanos;
+use millrace_io::EnvFile;
+use millrace_io::{File, OpenMode};
 
-use crate::io::{Env, File, OpenMode};
-use crate::limits::{REMOVAL_PAUSE_FACTOR, REMOVAL_STEP_BYTES};
 use crate::storage::{Storage, none_if_missing};
-use crate::types::Nanos;
 
 /// How often a removal that waits for its turn checks whether it has become urgent.
 const URGENCY_CHECK_MS: u64 = 500;
@@ -20,7 +21,7 @@ const TURN_POLL_MS: u64 = 20;
 /// After this time it begins anyway, so that removals keep up with any producer.
 const TURN_WAIT_MS_MAX: u64 = 30_000;
 
-impl<E: Env> Storage<E> {
+impl Storage {
     /// Removes a file that nothing reads any more. While the disk is full, or as soon as `is_urgent` returns true, this takes only
     /// one more step.
     pub(super) async fn remove_gradually(
@@ -60,14 +61,14 @@ impl<E: Env> Storage<E> {
         future::or(async { Some(wait.await) }, becomes_urgent).await
     }
 
-    async fn shrink(&self, file: &E::File, is_urgent: impl Fn() -> bool) -> io::Result<()> {
+    async fn shrink(&self, file: &EnvFile, is_urgent: impl Fn() -> bool) -> io::Result<()> {
         // It was a hard link or a symbolic link. A file without any name cannot get one again.
         if file.link_count()? > 0 {
             return Ok(());
         }
         let env = self.env();
         let mut bytes = file.size().await?;
-        if bytes <= REMOVAL_STEP_BYTES {
+        if bytes <= REMOVAL_STEP_BYTES.get() {
             return Ok(());
         }
         let is_urgent = || is_urgent() || self.0.disk_pressure.is_active(env.now());
@@ -79,9 +80,9 @@ impl<E: Env> Storage<E> {
                 queues.removals.turn(env, TURN_POLL_MS),
             )
             .await;
-        while bytes > REMOVAL_STEP_BYTES && !is_urgent() {
+        while bytes > REMOVAL_STEP_BYTES.get() && !is_urgent() {
             let start = env.now();
-            bytes -= REMOVAL_STEP_BYTES;
+            bytes -= REMOVAL_STEP_BYTES.get();
             file.truncate(bytes).await?;
             file.sync_data().await?;
             let end = env.now();

@@ -1,17 +1,18 @@
 //! Writes a snapshot of the metadata log, and deletes the old ones that are no longer needed.
 
-use crate::io::{Env, File, OpenMode};
-use crate::metadata::snapshot::{self, SnapshotId};
-use crate::metadata::snapshot_schedule::SnapshotFile;
+use millrace_formats::types::{Offset, TimestampMs};
+use millrace_io::{File, OpenMode};
+use millrace_metadata::snapshot::{self, SnapshotId};
+use millrace_metadata::snapshot_schedule::SnapshotFile;
+
 use crate::shard::event::{MetadataSnapshot, StorageError};
 use crate::storage::scheduler::partition_dirs::PartitionDir;
 use crate::storage::write::seal::replace_file;
 use crate::storage::{Storage, corruption_error, storage_error};
-use crate::types::{Offset, TimestampMs};
 
 /// Returns the end offset of the oldest snapshot that is left. The log is not needed before it.
-pub(crate) async fn write<E: Env>(
-    storage: &Storage<E>,
+pub(crate) async fn write(
+    storage: &Storage,
     dir: &PartitionDir,
     request: MetadataSnapshot,
 ) -> Result<Offset, StorageError> {
@@ -54,8 +55,8 @@ pub(crate) async fn write<E: Env>(
 }
 
 /// The snapshots in the directory, oldest first.
-async fn list_snapshots<E: Env>(
-    storage: &Storage<E>,
+async fn list_snapshots(
+    storage: &Storage,
     dir: &PartitionDir,
 ) -> Result<Vec<SnapshotFile>, StorageError> {
     let entries = storage.env().list_dir(&dir.path).await;

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use crate::io::{Env, File, OpenMode};
+use millrace_formats::types::{Offset, Uuid};
+use millrace_io::{Env, File, OpenMode};
+
 use crate::log::file_names::{
     DirectoryKind, FileKind, FileState, LogFileName, renamed_directory_name,
 };
@@ -21,12 +23,11 @@ use crate::storage::scheduler::partition_dirs::DirRemoval;
 use crate::storage::write::delete::{deleted_path, report_removal};
 use crate::storage::write::seal::replace_file;
 use crate::storage::{Storage, is_full, none_if_missing, read_error, storage_error};
-use crate::types::{Offset, Uuid};
 use crate::wal::replay::RedoRecord;
 
 /// Quarantines the directory of a partition that has left the shard.
-pub(crate) async fn quarantine_partition<E: Env>(
-    storage: &Storage<E>,
+pub(crate) async fn quarantine_partition(
+    storage: &Storage,
     removal: DirRemoval,
     request: Quarantine,
     emit: &dyn Fn(Event),
@@ -39,8 +40,8 @@ pub(crate) async fn quarantine_partition<E: Env>(
     report_removal(storage, emit, quarantine).await;
 }
 
-async fn rename_and_complete<E: Env>(
-    storage: &Storage<E>,
+async fn rename_and_complete(
+    storage: &Storage,
     removal: DirRemoval,
     Quarantine { partition, dir, redo, note }: &Quarantine,
 ) -> Result<(), StorageError> {
@@ -76,8 +77,8 @@ async fn rename_and_complete<E: Env>(
 
 /// Before a truncation, gives the segments that it changes a second name in a quarantined directory. The truncation then cuts a copy
 /// of the first of them. `cut` are the offsets that it removes.
-pub(crate) async fn quarantine_end<E: Env>(
-    storage: &Storage<E>,
+pub(crate) async fn quarantine_end(
+    storage: &Storage,
     open: &Open,
     metadata: &PartitionMetadata,
     cut: std::ops::Range<Offset>,
@@ -116,8 +117,8 @@ pub(crate) async fn quarantine_end<E: Env>(
 }
 
 /// Links the files of a log into a new directory, from the segment with `offset` on. Returns the base offset of that segment.
-async fn link_files<E: Env>(
-    storage: &Storage<E>,
+async fn link_files(
+    storage: &Storage,
     open: &Open,
     target: &Path,
     offset: Offset,
@@ -139,7 +140,7 @@ async fn link_files<E: Env>(
     Ok(first)
 }
 
-impl<E: Env> Storage<E> {
+impl Storage {
     /// Writes the redo records of a quarantined log to its segments, and then its note. This can be repeated.
     pub(crate) async fn complete_quarantine(
         &self,
@@ -184,26 +185,21 @@ impl<E: Env> Storage<E> {
     }
 }
 
-async fn list_segments<E: Env>(env: &E, dir: &Path) -> Result<BTreeSet<Offset>, StorageError> {
+async fn list_segments(env: &Env, dir: &Path) -> Result<BTreeSet<Offset>, StorageError> {
     let entries = env.list_dir(dir).await.map_err(|error| storage_error("list", dir, error))?;
     let files = entries.iter().filter_map(|entry| LogFileName::parse(&entry.name));
     let logs = files.filter(|file| file.kind == FileKind::Log && file.state == FileState::Live);
     Ok(logs.map(|file| file.offset).collect())
 }
 
-async fn sync_parent<E: Env>(storage: &Storage<E>, dir: &Path) -> Result<(), StorageError> {
+async fn sync_parent(storage: &Storage, dir: &Path) -> Result<(), StorageError> {
     let parent = dir.parent().unwrap_or(dir);
     let synced = storage.env().sync_dir(parent).await;
     synced.map_err(|error| storage_error("flush directory", parent, error))
 }
 
 /// An unused name for the directory `dir` in quarantine.
-pub(crate) fn quarantined_path<E: Env>(
-    env: &E,
-    dir: &Path,
-    topic: &str,
-    partition: i32,
-) -> PathBuf {
+pub(crate) fn quarantined_path(env: &Env, dir: &Path, topic: &str, partition: i32) -> PathBuf {
     let unique = Uuid(u128::from(env.random()) << 64 | u128::from(env.random()));
     dir.with_file_name(renamed_directory_name(topic, partition, DirectoryKind::Stray, unique))
 }

@@ -4,8 +4,9 @@
 //! `partition.metadata` records that it replaces the others. This is the commit point: from then on the replacement is
 //! carried out even if the broker fails, see [`swap_segment_files`].
 
+use millrace_formats::types::Offset;
+
 use super::cleaned_segment::{REPLACED_KINDS, cleaned_path, remove_cleaned_files};
-use crate::io::Env;
 use crate::log::corruption::CorruptRange;
 use crate::log::file_names::{FileKind, FileState, LogFileName};
 use crate::log::partition_metadata::PartitionMetadata;
@@ -18,7 +19,6 @@ use crate::storage::recovery::open_partition::{read_metadata, write_metadata};
 use crate::storage::scheduler::partition_dirs::PartitionDir;
 use crate::storage::storage_error;
 use crate::storage::transaction_indexes::IndexPage;
-use crate::types::Offset;
 
 /// A complete `.cleaned` segment.
 pub(crate) struct NewSegment {
@@ -33,8 +33,8 @@ pub(crate) struct NewSegment {
 
 /// Puts a complete `.cleaned` segment in the place of consecutive sealed segments. `metadata` is the result of
 /// [`load_metadata`].
-pub(crate) async fn replace_segments<E: Env>(
-    storage: &Storage<E>,
+pub(crate) async fn replace_segments(
+    storage: &Storage,
     dir: &PartitionDir,
     metadata: PartitionMetadata,
     old: &[SealedSegment],
@@ -84,8 +84,8 @@ pub(crate) async fn replace_segments<E: Env>(
 
 /// Reads the metadata of a partition before a new `.cleaned` segment is written. A replacement that is complete, but could not be
 /// recorded as such, is recorded now. Otherwise the next start could mistake the new files for those of that replacement.
-pub(crate) async fn load_metadata<E: Env>(
-    storage: &Storage<E>,
+pub(crate) async fn load_metadata(
+    storage: &Storage,
     dir: &PartitionDir,
 ) -> Result<PartitionMetadata, StorageError> {
     let Some(metadata) = read_metadata(storage, dir).await? else {
@@ -100,8 +100,8 @@ pub(crate) async fn load_metadata<E: Env>(
 
 /// Writes the metadata that commit the replacement. If the disk is full, finds out whether they were written. After any other
 /// failure that is unknown, so the `.cleaned` files have to stay for the next start.
-async fn commit<E: Env>(
-    storage: &Storage<E>,
+async fn commit(
+    storage: &Storage,
     dir: &PartitionDir,
     metadata: &PartitionMetadata,
     first_offset: Offset,
@@ -120,8 +120,8 @@ async fn commit<E: Env>(
 
 /// Puts a complete `.cleaned` segment in the place of all segments from its own base offset to `end_offset`. Can be
 /// repeated after a failure at any point.
-pub(crate) async fn swap_segment_files<E: Env>(
-    storage: &Storage<E>,
+pub(crate) async fn swap_segment_files(
+    storage: &Storage,
     dir: &PartitionDir,
     first_offset: Offset,
     end_offset: Offset,

@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use bytes::Bytes;
+use millrace_base::limits::UNINDEXED_SEGMENT_BYTES_MAX;
+use millrace_io::File;
 
-use crate::io::{Env, File};
-use crate::limits::UNINDEXED_SEGMENT_BYTES_MAX;
 use crate::log::file_names::FileKind;
 use crate::partition::commit::Seal;
 use crate::partition::producer_snapshot;
@@ -20,8 +20,8 @@ use crate::storage::storage_error;
 use crate::storage::write::shared_flush::Flushes;
 
 /// Seals a segment whose content is on disk.
-pub(crate) async fn seal<E: Env>(
-    storage: &Storage<E>,
+pub(crate) async fn seal(
+    storage: &Storage,
     dir: &DirGuard,
     seal: Seal,
 ) -> Result<(), StorageError> {
@@ -34,8 +34,8 @@ pub(crate) async fn seal<E: Env>(
     flushes.finish(storage, result).await
 }
 
-async fn complete_files<E: Env>(
-    storage: &Storage<E>,
+async fn complete_files(
+    storage: &Storage,
     dir: &DirGuard,
     seal: Seal,
     is_among_many: bool,
@@ -64,12 +64,8 @@ async fn complete_files<E: Env>(
 
 /// Whether the segment is read faster than its other files are written. Without an offset index, both this broker and Apache Kafka
 /// rebuild everything from the batches. An outdated one would be trusted.
-async fn can_omit_auxiliary_files<E: Env>(
-    storage: &Storage<E>,
-    dir: &PartitionDir,
-    seal: &Seal,
-) -> bool {
-    if seal.bytes > UNINDEXED_SEGMENT_BYTES_MAX || !seal.aborted.is_empty() {
+async fn can_omit_auxiliary_files(storage: &Storage, dir: &PartitionDir, seal: &Seal) -> bool {
+    if seal.bytes > UNINDEXED_SEGMENT_BYTES_MAX.get() || !seal.aborted.is_empty() {
         return false;
     }
     let path = segment_file_path(dir, seal.segment, FileKind::OffsetIndex);
@@ -78,8 +74,8 @@ async fn can_omit_auxiliary_files<E: Env>(
 
 /// Writes the files that belong to a segment's `.log` file. The time index comes last: recovery trusts a segment only if
 /// it has both indexes. The transaction index comes first: recovery trusts it if there is a snapshot at the segment's end.
-pub(crate) async fn write_auxiliary_files<E: Env>(
-    storage: &Storage<E>,
+pub(crate) async fn write_auxiliary_files(
+    storage: &Storage,
     dir: &PartitionDir,
     seal: Seal,
     flushes: &Flushes,
@@ -95,8 +91,8 @@ pub(crate) async fn write_auxiliary_files<E: Env>(
     update_file(storage, &path, seal.time_index, flushes).await
 }
 
-pub(crate) async fn write_producer_snapshot<E: Env>(
-    storage: &Storage<E>,
+pub(crate) async fn write_producer_snapshot(
+    storage: &Storage,
     dir: &PartitionDir,
     snapshot: Option<(i64, Bytes)>,
     flushes: &Flushes,
@@ -106,8 +102,8 @@ pub(crate) async fn write_producer_snapshot<E: Env>(
     update_file(storage, &path, content, flushes).await
 }
 
-async fn update_file<E: Env>(
-    storage: &Storage<E>,
+async fn update_file(
+    storage: &Storage,
     path: &Path,
     content: Bytes,
     flushes: &Flushes,
@@ -122,8 +118,8 @@ async fn update_file<E: Env>(
 }
 
 /// Replaces a small file atomically and durably.
-pub(crate) async fn replace_file<E: Env>(
-    storage: &Storage<E>,
+pub(crate) async fn replace_file(
+    storage: &Storage,
     path: &Path,
     content: Bytes,
 ) -> Result<(), StorageError> {

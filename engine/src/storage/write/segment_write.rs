@@ -2,10 +2,13 @@
 
 use std::io;
 
-use crate::io::write_progress::{RunningWrite, WriteKind};
-use crate::io::{Env, File};
-use crate::limits::{BACKGROUND_WRITE_BYTES, BULK_WRITE_BYTES, SEGMENT_WRITE_BYTES};
-use crate::memory::AlignedSlice;
+use millrace_base::inject_fault;
+use millrace_base::limits::{BACKGROUND_WRITE_BYTES, BULK_WRITE_BYTES, SEGMENT_WRITE_BYTES};
+use millrace_io::EnvFile;
+use millrace_io::File;
+use millrace_io::memory::AlignedSlice;
+use millrace_io::write_progress::{RunningWrite, WriteKind};
+
 use crate::partition::commit::SegmentWrite;
 use crate::shard::event::{StorageError, WritePriority};
 use crate::storage::Storage;
@@ -26,7 +29,7 @@ pub struct WriteOptions {
     pub priority: WritePriority,
 }
 
-impl<E: Env> Storage<E> {
+impl Storage {
     /// Writes to segments of one partition. Each segment is flushed before anything is written to the next one, so a crash
     /// cannot leave a hole in the log.
     pub(crate) async fn write_segments(
@@ -97,7 +100,7 @@ impl<E: Env> Storage<E> {
     /// `flushes_parts` is whether to flush each of them, except for the last one if the file is truncated and flushed afterwards.
     async fn write_in_parts(
         &self,
-        (file, running): (&E::File, Option<&RunningWrite<'_>>),
+        (file, running): (&EnvFile, Option<&RunningWrite<'_>>),
         mut position: u64,
         slices: Vec<AlignedSlice>,
         flushes_parts: bool,
@@ -110,9 +113,9 @@ impl<E: Env> Storage<E> {
             priority => priority,
         };
         let part_bytes = match priority {
-            WritePriority::Urgent => SEGMENT_WRITE_BYTES,
-            WritePriority::Bulk | WritePriority::CatchUp => BULK_WRITE_BYTES,
-            WritePriority::Background => BACKGROUND_WRITE_BYTES,
+            WritePriority::Urgent => SEGMENT_WRITE_BYTES.get(),
+            WritePriority::Bulk | WritePriority::CatchUp => BULK_WRITE_BYTES.get(),
+            WritePriority::Background => BACKGROUND_WRITE_BYTES.get(),
         };
         let mut slices = slices.into_iter().peekable();
         while slices.peek().is_some() {

@@ -10,9 +10,12 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use bytes::Bytes;
+use millrace_base::limits::{
+    SHARED_FLUSH_DELAY_MS, SHARED_FLUSH_JOBS_MIN, SHARED_FLUSH_SHARD_JOBS_MIN,
+};
+use millrace_io::EnvFile;
+use millrace_io::{OpenMode, temporary_path};
 
-use crate::io::{Env, OpenMode, temporary_path};
-use crate::limits::{SHARED_FLUSH_DELAY_MS, SHARED_FLUSH_JOBS_MIN, SHARED_FLUSH_SHARD_JOBS_MIN};
 use crate::log::meta_properties::META_PROPERTIES;
 use crate::shard::event::StorageError;
 use crate::storage::scheduler::semaphore::Semaphore;
@@ -46,7 +49,7 @@ impl<F> Default for SharedFlush<F> {
             file_system: OnceCell::new(),
             turn: Semaphore::new(1),
             sharing_jobs: Rc::default(),
-            jobs_min: Cell::new(SHARED_FLUSH_JOBS_MIN),
+            jobs_min: Cell::new(SHARED_FLUSH_JOBS_MIN.get()),
             started: Cell::new(0),
             completed: Cell::new(0),
             failure: OnceCell::new(),
@@ -57,7 +60,8 @@ impl<F> Default for SharedFlush<F> {
 impl<F> SharedFlush<F> {
     /// Notes how many shards the log directory has. They open and close their partitions at the same time.
     pub fn set_shards(&self, shards: usize) {
-        self.jobs_min.set((SHARED_FLUSH_JOBS_MIN / shards).max(SHARED_FLUSH_SHARD_JOBS_MIN));
+        self.jobs_min
+            .set((SHARED_FLUSH_JOBS_MIN.get() / shards).max(SHARED_FLUSH_SHARD_JOBS_MIN.get()));
     }
 }
 
@@ -76,9 +80,9 @@ impl Flushes {
     }
 
     /// Replaces a small file atomically. With shared flushes, it keeps its old content until [`Flushes::finish`].
-    pub async fn replace_file<E: Env>(
+    pub async fn replace_file(
         &self,
-        storage: &Storage<E>,
+        storage: &Storage,
         path: &Path,
         content: Bytes,
     ) -> Result<(), StorageError> {
@@ -92,9 +96,9 @@ impl Flushes {
     }
 
     /// Makes the changes of the job durable. That includes a job that has failed, because its next attempt trusts the names that it finds.
-    pub async fn finish<E: Env, T>(
+    pub async fn finish<T>(
         self,
-        storage: &Storage<E>,
+        storage: &Storage,
         result: Result<T, StorageError>,
     ) -> Result<T, StorageError> {
         if !self.is_shared() {
@@ -118,7 +122,7 @@ impl Flushes {
     }
 }
 
-impl<E: Env> Storage<E> {
+impl Storage {
     /// Whether so many jobs are running that they should share flushes. A job asks before it waits for anything.
     pub(crate) fn has_many_jobs(&self) -> bool {
         self.running_jobs() >= self.0.shared_flush.jobs_min.get()
@@ -171,7 +175,7 @@ impl<E: Env> Storage<E> {
     }
 
     /// Finds out whether the file system of the log directory can be flushed as a whole, and does so.
-    async fn open_file_system(&self) -> io::Result<Option<FileSystem<E::File>>> {
+    async fn open_file_system(&self) -> io::Result<Option<FileSystem<EnvFile>>> {
         let (env, path) = (self.env(), self.log_dir().join(META_PROPERTIES));
         let Some(id) = env.flushable_file_system(self.log_dir()).await? else { return Ok(None) };
         if env.flushable_file_system(&path).await? != Some(id) {
@@ -190,7 +194,7 @@ impl<E: Env> Storage<E> {
         let needed = shared.started.get() + 1;
         let _turn = shared.turn.acquire().await;
         if shared.completed.get() < needed && shared.failure.get().is_none() {
-            env.sleep_until(env.now().plus_ms(SHARED_FLUSH_DELAY_MS)).await;
+            env.sleep_until(env.now().plus_ms(SHARED_FLUSH_DELAY_MS.get())).await;
             shared.started.update(|started| started + 1);
             match Box::pin(env.sync_file_system(file)).await {
                 Ok(()) => shared.completed.set(shared.started.get()),

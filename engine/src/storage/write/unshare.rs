@@ -5,8 +5,11 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::io::{Env, File, OpenMode};
-use crate::limits::SEGMENT_WRITE_BYTES;
+use millrace_base::limits::SEGMENT_WRITE_BYTES;
+use millrace_formats::types::Offset;
+use millrace_io::EnvFile;
+use millrace_io::{File, OpenMode};
+
 use crate::shard::event::StorageError;
 use crate::storage::open_files::log_path;
 use crate::storage::recovery::segment_scan::read_chunk;
@@ -14,7 +17,6 @@ use crate::storage::scheduler::partition_dirs::PartitionDir;
 use crate::storage::write::copy_log::write_chunk;
 use crate::storage::write::wal_file::wal_file_path;
 use crate::storage::{Storage, none_if_missing, read_error, storage_error};
-use crate::types::Offset;
 use crate::wal::allocator::WalFileId;
 
 /// Appended to the name of a file while it is copied.
@@ -23,14 +25,14 @@ const COPY_SUFFIX: &str = ".copy.tmp";
 /// flush the directory, as every leftover does.
 const MARKER_SUFFIX: &str = ".unflushed.tmp";
 
-impl<E: Env> Storage<E> {
+impl Storage {
     /// Returns the file in which a segment may be changed: `file`, or a copy that has taken its place. None if the segment was deleted.
     pub(crate) async fn unshared_segment(
         &self,
         dir: &PartitionDir,
         base: Offset,
-        file: E::File,
-    ) -> Result<Option<E::File>, StorageError> {
+        file: EnvFile,
+    ) -> Result<Option<EnvFile>, StorageError> {
         let path = || log_path(dir, base);
         if !is_shared(&file, path)? {
             return Ok(Some(file));
@@ -52,15 +54,15 @@ impl<E: Env> Storage<E> {
         &self,
         dir: &PartitionDir,
         base: Offset,
-        file: E::File,
-    ) -> Result<E::File, StorageError> {
+        file: EnvFile,
+    ) -> Result<EnvFile, StorageError> {
         let missing =
             || storage_error("open", &log_path(dir, base), io::ErrorKind::NotFound.into());
         self.unshared_segment(dir, base, file).await?.ok_or_else(missing)
     }
 
     /// Opens a WAL file to write to it.
-    pub(super) async fn writable_wal_file(&self, id: WalFileId) -> Result<E::File, StorageError> {
+    pub(super) async fn writable_wal_file(&self, id: WalFileId) -> Result<EnvFile, StorageError> {
         let path = || wal_file_path(self.settings(), id);
         let file = self.0.open_files.wal_file(id, path).await?;
         if !is_shared(&file, path)? {
@@ -126,7 +128,7 @@ impl<E: Env> Storage<E> {
     /// Makes a flushed copy of a file, with the same reserved space.
     async fn copy_file(
         &self,
-        source: &E::File,
+        source: &EnvFile,
         from: &Path,
         to: &Path,
     ) -> Result<(), StorageError> {
@@ -141,7 +143,7 @@ impl<E: Env> Storage<E> {
         }
         let (mut position, end) = (0, source.written_end().await.map_err(failed)?);
         while position < end {
-            let part_end = end.min(position + SEGMENT_WRITE_BYTES as u64);
+            let part_end = end.min(position + SEGMENT_WRITE_BYTES.get() as u64);
             let chunk = read_chunk(source, from, position, part_end).await?;
             write_chunk(self.env(), &target, position, &chunk).await.map_err(failed)?;
             position += chunk.len() as u64;
@@ -151,7 +153,7 @@ impl<E: Env> Storage<E> {
     }
 
     /// Creates an empty file. A leftover of that name is removed, because it may have another name, too.
-    pub(super) async fn create_anew(&self, path: &Path) -> io::Result<E::File> {
+    pub(super) async fn create_anew(&self, path: &Path) -> io::Result<EnvFile> {
         none_if_missing(self.env().remove_file(path).await)?;
         self.env().open(path, OpenMode::CreateNew).await
     }

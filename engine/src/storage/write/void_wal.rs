@@ -6,9 +6,10 @@
 use std::io;
 use std::path::Path;
 
-use crate::io::join_all::join_all;
-use crate::io::{Env, File, OpenMode};
-use crate::limits::BLOCK_BYTES;
+use millrace_base::limits::BLOCK_BYTES;
+use millrace_io::join_all::join_all;
+use millrace_io::{Env, File, OpenMode};
+
 use crate::storage::Storage;
 use crate::storage::write::wal_file::wal_file_path;
 use crate::wal::allocator::WalFileId;
@@ -16,11 +17,7 @@ use crate::wal::format::{FORMAT_VERSION, Superblock, VOID_SHARD, write_superbloc
 
 /// Begins a WAL file again without entries. None of its entries may have `file_sequence`. Returns false, and changes nothing, if the file
 /// has another name.
-pub(crate) async fn void_wal_file<E: Env>(
-    env: &E,
-    path: &Path,
-    file_sequence: u64,
-) -> io::Result<bool> {
+pub(crate) async fn void_wal_file(env: &Env, path: &Path, file_sequence: u64) -> io::Result<bool> {
     let file = env.open(path, OpenMode::ReadWrite).await?;
     if file.link_count()? > 1 {
         return Ok(false);
@@ -35,7 +32,7 @@ pub(crate) async fn void_wal_file<E: Env>(
     Ok(true)
 }
 
-impl<E: Env> Storage<E> {
+impl Storage {
     /// Voids the shard's WAL files at the end of a clean shutdown. The next start deals with those for which that fails.
     pub(crate) async fn void_wal_files(&self, files: &[WalFileId], sequence: u64) {
         let voids = files.iter().map(|file| async move {

@@ -4,20 +4,20 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-
-use crate::io::{DirEntry, Env, File, OpenMode};
-use crate::limits::{
+use millrace_base::limits::{
     BACKGROUND_WRITE_BYTES, READ_BYTES_MAX, SEGMENT_WRITE_BYTES, WAL_CREATION_PAUSE_MS,
     WAL_FILE_BYTES,
 };
-use crate::memory::align_up;
+use millrace_formats::types::ShardId;
+use millrace_io::memory::align_up;
+use millrace_io::{DirEntry, Env, File, OpenMode};
+
 use crate::shard::event::StorageError;
 use crate::storage::Storage;
 use crate::storage::StorageSettings;
 use crate::storage::corruption_error;
 use crate::storage::none_if_missing;
 use crate::storage::storage_error;
-use crate::types::ShardId;
 use crate::wal::allocator::WalFileId;
 use crate::wal::extents::WAL_FILE_BYTES_MAX;
 
@@ -27,9 +27,14 @@ const RESERVE_FILE_PREFIX: &str = "millrace-reserve-";
 /// the reserved space of a shard, and remove it.
 pub(crate) const NO_DOWNGRADE: &str = "millrace-reserve-65535";
 
-const _: () = assert!(WAL_FILE_BYTES <= WAL_FILE_BYTES_MAX);
-const _: () = assert!(WAL_FILE_BYTES.is_multiple_of(READ_BYTES_MAX as u64));
-const _: () = assert!(WAL_FILE_BYTES.is_multiple_of(BACKGROUND_WRITE_BYTES as u64));
+const fn check_relations(is_small: bool) {
+    assert!(WAL_FILE_BYTES.of(is_small) <= WAL_FILE_BYTES_MAX);
+    assert!(WAL_FILE_BYTES.of(is_small).is_multiple_of(READ_BYTES_MAX.of(is_small) as u64));
+    assert!(WAL_FILE_BYTES.of(is_small).is_multiple_of(BACKGROUND_WRITE_BYTES.of(is_small) as u64));
+}
+
+const _: () = check_relations(false);
+const _: () = check_relations(true);
 
 /// Name of a WAL file. It is in the log directory itself, where Kafka tolerates unknown files but no unknown directories.
 #[must_use]
@@ -65,8 +70,8 @@ pub(crate) fn wal_file_path(settings: &StorageSettings, file: WalFileId) -> Path
 ///
 /// # Errors
 /// If the directory cannot be read.
-pub async fn list_wal_files<E: Env>(
-    env: &E,
+pub async fn list_wal_files(
+    env: &Env,
     log_dir: &Path,
 ) -> io::Result<Vec<(ShardId, WalFileId, PathBuf)>> {
     let parse = |entry: DirEntry| {
@@ -80,7 +85,7 @@ pub async fn list_wal_files<E: Env>(
 ///
 /// # Errors
 /// If it cannot be read; `InvalidData` if it is much larger than WAL files are.
-pub async fn read_wal_file<E: Env>(env: &E, path: &Path) -> io::Result<Bytes> {
+pub async fn read_wal_file(env: &Env, path: &Path) -> io::Result<Bytes> {
     let file = env.open(path, OpenMode::ReadOnly).await?;
     let size = file.size().await?;
     if size > WAL_FILE_BYTES_MAX {
@@ -90,8 +95,8 @@ pub async fn read_wal_file<E: Env>(env: &E, path: &Path) -> io::Result<Bytes> {
     let mut parts = Vec::new();
     let mut at = 0;
     while at < size {
-        let len = align_up(size - at).min(WAL_FILE_BYTES);
-        let part = file.read_at(at, usize::try_from(len).unwrap_or(READ_BYTES_MAX)).await?;
+        let len = align_up(size - at).min(WAL_FILE_BYTES.get());
+        let part = file.read_at(at, usize::try_from(len).unwrap_or(READ_BYTES_MAX.get())).await?;
         if part.is_empty() {
             break;
         }
@@ -123,8 +128,8 @@ pub fn is_reserve_file_name(name: &str) -> bool {
 ///
 /// # Errors
 /// If the disk is full.
-pub async fn reserve_recovery_space<E: Env>(
-    env: &E,
+pub async fn reserve_recovery_space(
+    env: &Env,
     log_dir: &Path,
     shard: ShardId,
     more: u64,
@@ -164,12 +169,10 @@ pub async fn reserve_recovery_space<E: Env>(
 }
 
 /// Creates a WAL file, after reserving the same space for recovery.
-pub(crate) async fn create<E: Env>(
-    storage: &Storage<E>,
-    file: WalFileId,
-) -> Result<(), StorageError> {
+pub(crate) async fn create(storage: &Storage, file: WalFileId) -> Result<(), StorageError> {
     let (shard, log_dir) = (storage.settings().shard, &storage.settings().log_dir);
-    let before = reserve_recovery_space(storage.env(), log_dir, shard, WAL_FILE_BYTES).await?;
+    let before =
+        reserve_recovery_space(storage.env(), log_dir, shard, WAL_FILE_BYTES.get()).await?;
     let created = create_file(storage, file).await;
     if created.is_err() {
         let path = log_dir.join(reserve_file_name(shard));
@@ -185,7 +188,7 @@ pub(crate) async fn create<E: Env>(
 
 /// Creates a file under a temporary name and renames it when it is completely written. Refuses to replace a WAL file,
 /// because its content may still be needed.
-async fn create_file<E: Env>(storage: &Storage<E>, file: WalFileId) -> Result<(), StorageError> {
+async fn create_file(storage: &Storage, file: WalFileId) -> Result<(), StorageError> {
     let (env, settings) = (storage.env(), storage.settings());
     let path = wal_file_path(settings, file);
     match none_if_missing(env.open(&path, OpenMode::ReadOnly).await) {
@@ -214,18 +217,20 @@ async fn create_file<E: Env>(storage: &Storage<E>, file: WalFileId) -> Result<()
 /// to record new extents.
 ///
 /// Commits wait for the same disk, so this pauses after each part, unless the file in use could be full before the new one is ready.
-async fn write_zeros<E: Env>(storage: &Storage<E>, path: &Path) -> io::Result<()> {
+async fn write_zeros(storage: &Storage, path: &Path) -> io::Result<()> {
     let env = storage.env();
     let file = storage.create_anew(path).await?;
-    match file.allocate(WAL_FILE_BYTES).await {
+    match file.allocate(WAL_FILE_BYTES.get()).await {
         Err(error) if error.kind() == io::ErrorKind::Unsupported => {}
         allocated => allocated?,
     }
     let mut at = 0;
-    while at < WAL_FILE_BYTES {
+    while at < WAL_FILE_BYTES.get() {
         let is_urgent = storage.is_stopping() || at / 2 < storage.0.wal_position.get();
-        let part_bytes = if is_urgent { SEGMENT_WRITE_BYTES } else { BACKGROUND_WRITE_BYTES };
-        let part_bytes = part_bytes.min(usize::try_from(WAL_FILE_BYTES - at).unwrap_or(part_bytes));
+        let part_bytes =
+            if is_urgent { SEGMENT_WRITE_BYTES.get() } else { BACKGROUND_WRITE_BYTES.get() };
+        let part_bytes =
+            part_bytes.min(usize::try_from(WAL_FILE_BYTES.get() - at).unwrap_or(part_bytes));
         let mut zeros = env.pool().buffer(part_bytes);
         zeros.as_mut_slice().fill(0);
         let zeros = vec![zeros.into_aligned_slice()];

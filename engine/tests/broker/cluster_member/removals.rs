@@ -1,10 +1,10 @@
 //! A replica that leaves the metadata is deleted only if the broker has replayed the record that says so.
 
-use millrace_engine::io::sim::{Fault, FaultRule, OpKind};
 use millrace_engine::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
-use millrace_engine::metadata::image::Provenance;
-use millrace_engine::metadata::loader::{LoadedMetadata, MetadataLoader};
-use millrace_engine::metadata::snapshot;
+use millrace_io::sim::{Fault, FaultRule, OpKind};
+use millrace_metadata::image::Provenance;
+use millrace_metadata::loader::{LoadedMetadata, MetadataLoader};
+use millrace_metadata::snapshot;
 
 use super::*;
 use crate::broker::harness::{append_value, quarantined_segments};

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use futures_lite::future::BoxedLocal;
-use millrace_engine::record::control::{EndTransactionMarker, end_transaction_batch};
 use millrace_engine::rpc::RecordSource;
 use millrace_engine::shard::call::GetStats;
+use millrace_formats::record::control::{EndTransactionMarker, end_transaction_batch};
 
 use super::*;
 

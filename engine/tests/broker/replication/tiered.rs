@@ -4,10 +4,10 @@ use millrace_engine::log::file_names::{FileKind, LogFileName};
 use millrace_engine::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
 use millrace_engine::log::transaction_index::AbortedTransaction;
 use millrace_engine::partition::{epochs, producer_snapshot};
-use millrace_engine::record::builder::single_record;
-use millrace_engine::record::control::{EndTransactionMarker, end_transaction_batch};
 use millrace_engine::shard::call::{DeleteRecords, DeleteRecordsItem, TruncateLog};
 use millrace_engine::shard::tiering::*;
+use millrace_formats::record::builder::single_record;
+use millrace_formats::record::control::{EndTransactionMarker, end_transaction_batch};
 
 use super::*;
 use crate::broker::harness::read_partition;

@@ -3,15 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use millrace_engine::io::Env;
 use millrace_engine::partition::AppendError;
-use millrace_engine::record::batch::BatchHeader;
-use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
-use millrace_engine::record::control::{EndTransactionMarker, end_transaction_batch};
 use millrace_engine::shard::call::{
     Acks, Append, AppendItem, AppendOrigin, Isolation, Read, ReadError, ReadItem, ReadPart, Reader,
 };
-use millrace_engine::types::{Offset, ProducerId};
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
+use millrace_formats::record::control::{EndTransactionMarker, end_transaction_batch};
+use millrace_formats::types::{Offset, ProducerId};
 
 use crate::broker::harness::{SimClient, partition, read_part};
 

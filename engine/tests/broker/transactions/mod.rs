@@ -8,18 +8,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use history::{History, Step, TOPIC, append_all, consume, fetch};
+use millrace_base::limits::ABORTED_TRANSACTIONS_MAX;
 use millrace_engine::boot::EngineSettings;
-use millrace_engine::io::Env;
-use millrace_engine::io::sim::Sim;
-use millrace_engine::limits::ABORTED_TRANSACTIONS_MAX;
 use millrace_engine::log::clean_shutdown::{CLEAN_SHUTDOWN, format_clean_shutdown};
-use millrace_engine::metadata::broker_config::FixedBrokerConfig;
 use millrace_engine::partition::AppendError;
 use millrace_engine::partition::producers::ProducerError;
-use millrace_engine::record::control::{EndTransactionMarker, end_transaction_batch};
 use millrace_engine::shard::call::{DeleteRecords, DeleteRecordsItem, TruncateLog};
 use millrace_engine::shard::log_dir_moves::MovePartition;
-use millrace_engine::topic_config::TopicConfig;
+use millrace_formats::record::control::{EndTransactionMarker, end_transaction_batch};
+use millrace_io::sim::Sim;
+use millrace_metadata::broker_config::FixedBrokerConfig;
+use millrace_metadata::topic_config::TopicConfig;
 
 use crate::broker::harness::{
     LOG_DIR, SimClient, create_topic, partition, read_part, settings, start_with_settings,

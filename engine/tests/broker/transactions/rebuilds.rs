@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use millrace_engine::io::Env;
-use millrace_engine::io::sim::Sim;
 use millrace_engine::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
 use millrace_engine::log::transaction_index::AbortedTransaction;
+use millrace_io::sim::Sim;
 
 use super::history::{History, fetch};
 use super::{ABORT, End, WRITE, run, small_segments, with_config};

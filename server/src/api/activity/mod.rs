@@ -17,8 +17,7 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 use millrace_console::report::Client;
-use millrace_engine::types::{Nanos, ShardId, TopicId};
-
+use millrace_formats::types::{Nanos, ShardId, TopicId};
 pub use rows::{Denied, Occurrences, Rows, Throttled};
 pub use usage::{Batch, Role, Slowest, Usage};
 

@@ -2,10 +2,10 @@
 
 use std::sync::{Arc, Weak};
 
-use millrace_engine::metadata::access::Quotas;
-use millrace_engine::metadata::quota_kind::QuotaKind;
-use millrace_engine::metadata::record::AccessControlEntry;
-use millrace_engine::types::{Nanos, TopicId};
+use millrace_formats::types::{Nanos, TopicId};
+use millrace_metadata::access::Quotas;
+use millrace_metadata::quota_kind::QuotaKind;
+use millrace_metadata::record::AccessControlEntry;
 
 use super::{Activity, Entry, Role, Usage, truncated};
 use crate::api::RequestContext;

@@ -1,6 +1,6 @@
 //! Tests of the counters, the limits and the cost of the recording.
 
-use millrace_engine::types::Uuid;
+use millrace_formats::types::Uuid;
 
 use super::*;
 use crate::api::Principal;

@@ -1,7 +1,7 @@
 //! The counters of one client and topic.
 
-use millrace_engine::record::batch::BatchHeader;
-use millrace_engine::types::{Nanos, TopicId};
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::types::{Nanos, TopicId};
 
 use super::Occurrences;
 use crate::metrics::SentRecords;

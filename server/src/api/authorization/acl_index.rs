@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use millrace_engine::metadata::access::AccessControl;
-use millrace_engine::metadata::acl::{self, Hosts};
-use millrace_engine::metadata::record::AccessControlEntry;
-use millrace_engine::types::Uuid;
+use millrace_formats::types::Uuid;
+use millrace_metadata::access::AccessControl;
+use millrace_metadata::acl::{self, Hosts};
+use millrace_metadata::record::AccessControlEntry;
 
 use super::{Operation, ResourceType};
 

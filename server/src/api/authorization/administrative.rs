@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use millrace_engine::codec::{Frame, Message, Reader, Str, Wire};
-use millrace_engine::io::Env;
+use millrace_formats::codec::{Frame, Message, Reader, Str, Wire};
 
 use super::audit::Quoted;
 use crate::api::{Broker, Outcome, RequestContext, ResponseFuture};
@@ -27,8 +26,8 @@ const OPERATIONS: &[&str] = &["Any", "All", "Read", "Write", "Create", "Delete",
 macro_rules! administrative {
     ($($request:ident $name:ident $($validate_only:ident)? => $subjects:expr;)*) => {
         /// Logs the request when it ends, if it is administrative. `body` is its undecoded body.
-        pub(in crate::api) fn audited<E: Env>(
-            broker: &Rc<Broker<E>>,
+        pub(in crate::api) fn audited(
+            broker: &Rc<Broker>,
             context: &RequestContext,
             body: &Reader,
             response: ResponseFuture,
@@ -39,7 +38,7 @@ macro_rules! administrative {
                 {
                     let subjects = list($subjects);
                     $(let subjects = if $name.$validate_only { format!("only validate {subjects}") } else { subjects };)?
-                    return log_at_end::<E, m::$request>(broker, context, subjects, response);
+                    return log_at_end::<m::$request>(broker, context, subjects, response);
                 }
             )*
             response
@@ -124,14 +123,14 @@ fn acl([permission, operation, kind, pattern]: [i8; 4], texts: [Option<&Str>; 3]
 }
 
 /// Writes the line when it is dropped, so that a client cannot avoid it by closing its connection.
-struct Line<E: Env> {
-    broker: Rc<Broker<E>>,
+struct Line {
+    broker: Rc<Broker>,
     context: RequestContext,
     subjects: String,
     result: Option<String>,
 }
 
-impl<E: Env> Drop for Line<E> {
+impl Drop for Line {
     fn drop(&mut self) {
         let result = self.result.as_deref().unwrap_or("unknown");
         let env = self.broker.client.env();
@@ -139,8 +138,8 @@ impl<E: Env> Drop for Line<E> {
     }
 }
 
-fn log_at_end<E: Env, R: Request + 'static>(
-    broker: &Rc<Broker<E>>,
+fn log_at_end<R: Request + 'static>(
+    broker: &Rc<Broker>,
     context: &RequestContext,
     subjects: String,
     response: ResponseFuture,

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::rc::Rc;
 
-use millrace_engine::io::Env;
-use millrace_engine::text::escape::escape;
+use millrace_formats::text::escape::escape;
+use millrace_io::Env;
 
 use super::{Operation, Resource};
 use crate::api::RequestContext;
@@ -71,7 +71,7 @@ pub struct AuditLog(Rc<RefCell<LineCounts>>);
 impl AuditLog {
     pub(super) fn denial(
         &self,
-        env: &impl Env,
+        env: &Env,
         context: &RequestContext,
         operation: Operation,
         resource: Resource<'_>,
@@ -85,7 +85,7 @@ impl AuditLog {
 
     pub(super) fn administration(
         &self,
-        env: &impl Env,
+        env: &Env,
         context: &RequestContext,
         subjects: &str,
         result: &str,
@@ -97,7 +97,7 @@ impl AuditLog {
     }
 
     /// Counts a line, and returns whether it is within the limit. The first line begins an interval.
-    fn admit(&self, env: &impl Env, context: &RequestContext, kind: LineKind) -> bool {
+    fn admit(&self, env: &Env, context: &RequestContext, kind: LineKind) -> bool {
         let mut counts = self.0.borrow_mut();
         if counts.is_empty() {
             let (interval, clock) = (Rc::clone(&self.0), env.clone());

@@ -4,15 +4,14 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use millrace_engine::io::Env;
-use millrace_engine::metadata::acl;
-use millrace_engine::metadata::record::AccessControlEntry;
+use millrace_config::authorizer::AuthorizerConfig;
 use millrace_engine::rpc::ShardClient;
+use millrace_metadata::acl;
+use millrace_metadata::record::AccessControlEntry;
 
 use super::acl_index::{AclIndex, Question};
 use super::{Authorizer, Operation, Resource, ResourceType};
 use crate::api::{Peer, permissions};
-use crate::config::authorizer::AuthorizerConfig;
 use crate::protocol::ApiKey;
 
 /// Limits the memory of a connection's [`Grants`].
@@ -31,14 +30,14 @@ pub struct Grants {
     topics: BTreeMap<Box<str>, u16>,
 }
 
-pub(super) struct StandardAuthorizer<E: Env> {
-    client: ShardClient<E>,
+pub(super) struct StandardAuthorizer {
+    client: ShardClient,
     config: AuthorizerConfig,
     index: RefCell<AclIndex>,
 }
 
-impl<E: Env> StandardAuthorizer<E> {
-    pub(super) fn new(client: ShardClient<E>, config: AuthorizerConfig) -> Self {
+impl StandardAuthorizer {
+    pub(super) fn new(client: ShardClient, config: AuthorizerConfig) -> Self {
         Self { client, config, index: RefCell::default() }
     }
 
@@ -53,7 +52,7 @@ impl<E: Env> StandardAuthorizer<E> {
     }
 }
 
-impl<E: Env> Authorizer for StandardAuthorizer<E> {
+impl Authorizer for StandardAuthorizer {
     fn is_allowed(&self, client: &Peer, operation: Operation, resource: Resource<'_>) -> bool {
         if self.is_super_user(client) {
             return true;

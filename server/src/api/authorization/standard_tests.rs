@@ -6,19 +6,19 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
 
+use millrace_config::dynamic::ServerProperties;
+use millrace_config::{HostEnvironment, load};
 use millrace_engine::boot::EngineSettings;
-use millrace_engine::io::sim::Sim;
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::acl::{self, ALL, ALLOW, DENY, Hosts, LITERAL, PREFIXED};
-use millrace_engine::metadata::image_builder::ImageBuilder;
-use millrace_engine::topic_config::TopicConfig;
-use millrace_engine::types::Nanos;
+use millrace_formats::types::Nanos;
+use millrace_io::sim::Sim;
+use millrace_metadata::MetadataImage;
+use millrace_metadata::acl::{self, ALL, ALLOW, DENY, Hosts, LITERAL, PREFIXED};
+use millrace_metadata::image_builder::ImageBuilder;
+use millrace_metadata::topic_config::TopicConfig;
 
 use super::{Operation, Resource};
 use crate::api::simulated_broker::{self, Client};
 use crate::api::{Peer, Principal, dispatch};
-use crate::config::dynamic::ServerProperties;
-use crate::config::{HostEnvironment, load};
 use crate::protocol::frame::{SIZE_BYTES, request_frame};
 use crate::protocol::messages as m;
 use crate::protocol::{ApiKey, ErrorCode};

@@ -7,10 +7,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millrace_engine::io::Env;
 use millrace_engine::shard::call::{FollowerId, Isolation, ReadError, ReadPart, Reader};
 use millrace_engine::subscriptions::Subscriber;
-use millrace_engine::types::{Nanos, NodeId, TopicPartition};
+use millrace_formats::types::{Nanos, NodeId, TopicPartition};
+use millrace_io::event::race;
 
 use super::super::authorization::{Operation, Resource};
 use super::super::{Broker, RequestContext};
@@ -19,7 +19,6 @@ use super::{
     FollowerSubscription, bounds, error_response, partition_response, readable_partitions,
     refers_consumers, response, session_client,
 };
-use crate::event::race;
 use crate::fetch_reader::{Bounds, FetchReader};
 use crate::fetch_sessions::{
     FetchContext, FetchPartition, FetchedPartition, SessionClient, TopicKey, is_full_fetch,
@@ -39,8 +38,8 @@ const VERSION_MIN: i16 = 13;
 type Results = BTreeMap<usize, Result<ReadPart, ReadError>>;
 
 /// Like [`super::handle`], for a follower.
-pub(super) async fn handle<E: Env>(
-    ctx: &Broker<E>,
+pub(super) async fn handle(
+    ctx: &Broker,
     meta: &RequestContext,
     request: FetchRequest,
     follower: FollowerId,
@@ -96,7 +95,7 @@ pub(super) async fn handle<E: Env>(
     (response(ctx, meta, session_id, parts), Some(times))
 }
 
-fn idle_wait_ms<E: Env>(ctx: &Broker<E>, request: &FetchRequest) -> u64 {
+fn idle_wait_ms(ctx: &Broker, request: &FetchRequest) -> u64 {
     let lag_ms_max = ctx.config.cluster.as_ref().map_or(0, |it| it.replication.lag_ms_max);
     u64::try_from(request.idle_wait_ms).unwrap_or(0).min(lag_ms_max / REPLICA_IDLE_WAIT_DIVISOR)
 }
@@ -114,9 +113,9 @@ struct FollowerFetch<'a> {
 
 impl FollowerFetch<'_> {
     /// Reads the partitions of the context, and then those that change, until there is something to send.
-    async fn read<E: Env>(
+    async fn read(
         &mut self,
-        ctx: &Broker<E>,
+        ctx: &Broker,
         follower: NodeId,
         bounds: Bounds,
         started: Nanos,

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::types::{Nanos, NodeId};
+use millrace_formats::types::{Nanos, NodeId};
+use millrace_metadata::MetadataImage;
 
 use crate::cluster::throttle::{ActiveThrottle, ReplicationThrottle};
 use crate::fetch_reader::{PartitionRead, ReadResults};

@@ -4,19 +4,18 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use futures_lite::future::zip;
+use millrace_config::{HostEnvironment, load};
+use millrace_coordinators::share::state::ShareKey;
 use millrace_engine::boot::EngineSettings;
-use millrace_engine::io::Env;
-use millrace_engine::io::join_all::join_all;
-use millrace_engine::io::sim::{Fault, FaultRule, Sim};
-use millrace_engine::record::builder::{BatchOptions, single_record};
-use millrace_engine::share::state::ShareKey;
-use millrace_engine::topic_config::TopicConfig;
-use millrace_engine::types::TopicPartition;
+use millrace_formats::record::builder::{BatchOptions, single_record};
+use millrace_formats::types::TopicPartition;
+use millrace_io::join_all::join_all;
+use millrace_io::sim::{Fault, FaultRule, Sim};
+use millrace_metadata::topic_config::TopicConfig;
 
 use crate::api::share::state_store;
 use crate::api::simulated_broker::{Client, run};
 use crate::api::{Peer, Principal};
-use crate::config::{HostEnvironment, load};
 use crate::protocol::messages::fetch::{FetchRequestPartition, FetchRequestTopic};
 use crate::protocol::messages::produce::{ProduceRequestPartition, ProduceRequestTopic};
 use crate::protocol::messages::share_fetch::{ShareFetchRequestPartition, ShareFetchRequestTopic};

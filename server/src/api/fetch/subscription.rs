@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use millrace_engine::io::Env;
 use millrace_engine::rpc::ShardClient;
 use millrace_engine::shard::log_state::Audience;
 use millrace_engine::subscriptions::Subscriber;
-use millrace_engine::types::{Nanos, ShardId};
+use millrace_formats::types::{Nanos, ShardId};
 
 /// How often a connection checks whether it is still on the best shard.
 const PLACEMENT_INTERVAL_MS: u64 = 5_000;
@@ -20,17 +19,13 @@ pub(in crate::api) struct FollowerSubscription {
 }
 
 impl FollowerSubscription {
-    pub(super) fn new<E: Env>(client: &ShardClient<E>) -> Self {
+    pub(super) fn new(client: &ShardClient) -> Self {
         let changes = client.subscriptions().subscriber(Audience::Followers);
         Self { changes, next_request: None, next_placement: Nanos::default() }
     }
 
     /// The shard with most of the partitions, if it has over twice as many as this one.
-    pub(super) fn better_shard<E: Env>(
-        &mut self,
-        client: &ShardClient<E>,
-        now: Nanos,
-    ) -> Option<ShardId> {
+    pub(super) fn better_shard(&mut self, client: &ShardClient, now: Nanos) -> Option<ShardId> {
         if now < self.next_placement || client.shards() == 1 || self.changes.partitions().is_empty()
         {
             return None;

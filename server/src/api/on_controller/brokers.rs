@@ -1,11 +1,10 @@
 //! BrokerRegistration, BrokerHeartbeat and AllocateProducerIds.
 
-use millrace_engine::io::Env;
-use millrace_engine::metadata::controller::call::{AllocateProducerIds, BrokerRegistration};
-use millrace_engine::metadata::controller::cluster_calls::{BrokerHeartbeat, JoinBroker};
-use millrace_engine::metadata::controller::{ControllerCall, ControllerError};
-use millrace_engine::metadata::record::{Endpoint, FeatureRange};
-use millrace_engine::typed_call::TypedCall;
+use millrace_base::typed_call::TypedCall;
+use millrace_metadata::controller::call::{AllocateProducerIds, BrokerRegistration};
+use millrace_metadata::controller::cluster_calls::{BrokerHeartbeat, JoinBroker};
+use millrace_metadata::controller::{ControllerCall, ControllerError};
+use millrace_metadata::record::{Endpoint, FeatureRange};
 
 use super::{controller, controller_for_nodes};
 use crate::api::{Broker, RequestContext};
@@ -18,8 +17,8 @@ use crate::protocol::messages::{
 };
 
 /// Calls the active controller for a broker. The response has no room for the cause of an error, so it is logged.
-pub(super) async fn call_for_broker<E: Env, T, C>(
-    broker: &Broker<E>,
+pub(super) async fn call_for_broker<T, C>(
+    broker: &Broker,
     context: &RequestContext,
     call: C,
 ) -> Result<T, ErrorCode>
@@ -34,8 +33,8 @@ where
     })
 }
 
-pub(super) async fn register<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn register(
+    broker: &Broker,
     context: &RequestContext,
     request: BrokerRegistrationRequest,
 ) -> BrokerRegistrationResponse {
@@ -45,8 +44,8 @@ pub(super) async fn register<E: Env>(
     }
 }
 
-async fn join<E: Env>(
-    broker: &Broker<E>,
+async fn join(
+    broker: &Broker,
     context: &RequestContext,
     request: BrokerRegistrationRequest,
 ) -> Result<i64, ErrorCode> {
@@ -109,8 +108,8 @@ fn registration(request: BrokerRegistrationRequest) -> BrokerRegistration {
     }
 }
 
-pub(super) async fn heartbeat<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn heartbeat(
+    broker: &Broker,
     context: &RequestContext,
     request: BrokerHeartbeatRequest,
 ) -> BrokerHeartbeatResponse {
@@ -146,8 +145,8 @@ pub(super) async fn heartbeat<E: Env>(
     }
 }
 
-pub(super) async fn allocate_producer_ids<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn allocate_producer_ids(
+    broker: &Broker,
     context: &RequestContext,
     request: AllocateProducerIdsRequest,
 ) -> AllocateProducerIdsResponse {

@@ -6,8 +6,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use millrace_engine::codec::Reader;
-use millrace_engine::io::Env;
+use millrace_formats::codec::Reader;
 
 use super::{controller_for_nodes, start};
 use crate::api::forwarding::FORWARDED;
@@ -21,8 +20,8 @@ use crate::protocol::{ApiKey, ErrorCode, HeaderError, RequestHeader};
 const FORWARDED_BY_KAFKA: [ApiKey; 3] =
     [ApiKey::CreateDelegationToken, ApiKey::RenewDelegationToken, ApiKey::ExpireDelegationToken];
 
-pub(super) async fn handle<E: Env>(
-    broker: &Rc<Broker<E>>,
+pub(super) async fn handle(
+    broker: &Rc<Broker>,
     context: &RequestContext,
     request: EnvelopeRequest,
 ) -> EnvelopeResponse {
@@ -32,8 +31,8 @@ pub(super) async fn handle<E: Env>(
     }
 }
 
-async fn process<E: Env>(
-    broker: &Rc<Broker<E>>,
+async fn process(
+    broker: &Rc<Broker>,
     outer: &RequestContext,
     envelope: EnvelopeRequest,
 ) -> Result<Bytes, ErrorCode> {

@@ -9,8 +9,7 @@ mod quorum;
 
 use std::rc::Rc;
 
-use millrace_engine::codec::{Reader, Wire};
-use millrace_engine::io::Env;
+use millrace_formats::codec::{Reader, Wire};
 
 use super::authorization::{self, Operation, Permission, Resource, ResourceType};
 use super::{
@@ -42,8 +41,8 @@ macro_rules! served {
             super::permissions(api)
         }
 
-        fn handle<E: Env>(
-            broker: Rc<Broker<E>>,
+        fn handle(
+            broker: Rc<Broker>,
             context: RequestContext,
             reader: Reader,
         ) -> Result<ResponseFuture, RequestError> {
@@ -56,7 +55,7 @@ macro_rules! served {
                         if context.peer.is_forwarded && needs_active_controller(&response) {
                             return Outcome::Close(RequestError::NotController);
                         }
-                        respond::<E, messages::$request>(&broker, &context, response)
+                        respond::<messages::$request>(&broker, &context, response)
                     }));
                 }
             )*
@@ -111,8 +110,8 @@ served! {
 }
 
 /// Starts to process a request that has arrived on a listener of the controller.
-pub(super) fn dispatch<E: Env>(
-    broker: Rc<Broker<E>>,
+pub(super) fn dispatch(
+    broker: Rc<Broker>,
     context: RequestContext,
     reader: Reader,
 ) -> Result<ResponseFuture, RequestError> {
@@ -127,8 +126,8 @@ pub(super) fn dispatch<E: Env>(
     start(broker, context, reader)
 }
 
-fn start<E: Env>(
-    broker: Rc<Broker<E>>,
+fn start(
+    broker: Rc<Broker>,
     context: RequestContext,
     reader: Reader,
 ) -> Result<ResponseFuture, RequestError> {
@@ -139,15 +138,15 @@ fn start<E: Env>(
     Ok(authorization::audited(&broker, &context, &reader, response))
 }
 
-fn controller<E: Env>(broker: &Broker<E>) -> &QuorumController<E> {
+fn controller(broker: &Broker) -> &QuorumController {
     broker.controller.as_deref().expect("only the listeners of a controller use these handlers")
 }
 
 /// The controller, if the client may send the requests of brokers and controllers.
-fn controller_for_nodes<'a, E: Env>(
-    broker: &'a Broker<E>,
+fn controller_for_nodes<'a>(
+    broker: &'a Broker,
     context: &RequestContext,
-) -> Result<&'a QuorumController<E>, ErrorCode> {
+) -> Result<&'a QuorumController, ErrorCode> {
     broker.authorize(context, Operation::ClusterAction, Resource::Cluster)?;
     Ok(controller(broker))
 }

@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
-use millrace_engine::io::Env;
-use millrace_engine::metadata::controller::ControllerError;
-use millrace_engine::metadata::controller::call::AssignLogDir;
-use millrace_engine::metadata::controller::cluster_calls::{
+use millrace_formats::types::{TopicId, TopicPartition};
+use millrace_metadata::controller::ControllerError;
+use millrace_metadata::controller::call::AssignLogDir;
+use millrace_metadata::controller::cluster_calls::{
     AlterPartitions, AssignReplicasToDirs, IsrChange,
 };
-use millrace_engine::metadata::topics::PartitionImage;
-use millrace_engine::types::{TopicId, TopicPartition};
+use millrace_metadata::topics::PartitionImage;
 
 use super::brokers::call_for_broker;
 use crate::api::{Broker, RequestContext};
@@ -26,8 +25,8 @@ use crate::protocol::messages::{
     AssignReplicasToDirsResponse,
 };
 
-pub(super) async fn alter<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn alter(
+    broker: &Broker,
     context: &RequestContext,
     request: AlterPartitionRequest,
 ) -> AlterPartitionResponse {
@@ -84,8 +83,8 @@ fn altered(
     }
 }
 
-pub(super) async fn assign_to_dirs<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn assign_to_dirs(
+    broker: &Broker,
     context: &RequestContext,
     request: AssignReplicasToDirsRequest,
 ) -> AssignReplicasToDirsResponse {

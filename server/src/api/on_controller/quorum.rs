@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use millrace_engine::io::Env;
-
 use super::{controller, controller_for_nodes};
 use crate::api::api_error::ApiError;
 use crate::api::authorization::{Operation, Resource};
@@ -20,8 +18,8 @@ use crate::protocol::messages::{
     VoteResponse,
 };
 
-pub(super) async fn fetch<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn fetch(
+    broker: &Broker,
     context: &RequestContext,
     request: FetchRequest,
 ) -> FetchResponse {
@@ -31,8 +29,8 @@ pub(super) async fn fetch<E: Env>(
     }
 }
 
-pub(super) async fn fetch_snapshot<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn fetch_snapshot(
+    broker: &Broker,
     context: &RequestContext,
     request: FetchSnapshotRequest,
 ) -> FetchSnapshotResponse {
@@ -42,8 +40,8 @@ pub(super) async fn fetch_snapshot<E: Env>(
     }
 }
 
-pub(super) async fn vote<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn vote(
+    broker: &Broker,
     context: &RequestContext,
     request: VoteRequest,
 ) -> VoteResponse {
@@ -53,8 +51,8 @@ pub(super) async fn vote<E: Env>(
     }
 }
 
-pub(super) async fn begin_epoch<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn begin_epoch(
+    broker: &Broker,
     context: &RequestContext,
     request: BeginQuorumEpochRequest,
 ) -> BeginQuorumEpochResponse {
@@ -64,8 +62,8 @@ pub(super) async fn begin_epoch<E: Env>(
     }
 }
 
-pub(super) async fn end_epoch<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn end_epoch(
+    broker: &Broker,
     context: &RequestContext,
     request: EndQuorumEpochRequest,
 ) -> EndQuorumEpochResponse {
@@ -75,8 +73,8 @@ pub(super) async fn end_epoch<E: Env>(
     }
 }
 
-pub(super) async fn exchange<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn exchange(
+    broker: &Broker,
     context: &RequestContext,
     request: MillraceQuorumRequest,
 ) -> MillraceQuorumResponse {
@@ -86,8 +84,8 @@ pub(super) async fn exchange<E: Env>(
     }
 }
 
-pub(super) async fn describe<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn describe(
+    broker: &Broker,
     context: &RequestContext,
     request: DescribeQuorumRequest,
 ) -> DescribeQuorumResponse {
@@ -99,8 +97,8 @@ pub(super) async fn describe<E: Env>(
 
 /// DescribeCluster: the registered controllers, the voters and this node. Kafka requires `ALTER`. `CLUSTER_ACTION` is enough
 /// too, because a new broker asks for the cluster id, and may read all metadata anyway.
-pub(super) async fn describe_controllers<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn describe_controllers(
+    broker: &Broker,
     context: &RequestContext,
     request: DescribeClusterRequest,
 ) -> DescribeClusterResponse {

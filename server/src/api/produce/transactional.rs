@@ -6,17 +6,16 @@
 use std::cell::RefCell;
 use std::rc::{Rc, Weak};
 
-use millrace_engine::codec::Records;
-use millrace_engine::coordinator::ProducerIdAndEpoch;
-use millrace_engine::io::Env;
-use millrace_engine::record::batch::BatchHeader;
+use millrace_coordinators::coordinator::ProducerIdAndEpoch;
 use millrace_engine::shard::call::{Append, AppendItem, AppendOrigin};
+use millrace_formats::codec::Records;
+use millrace_formats::record::batch::BatchHeader;
+use millrace_io::event::{Event, Slot};
 
 use super::PartitionError;
 use crate::api::authorization::{Operation, Resource};
 use crate::api::transactions::verification::{Transaction, TransactionProtocol, verify};
 use crate::api::{Broker, RequestContext};
-use crate::event::{Event, Slot};
 use crate::fanout::Scatter;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::ProduceRequest;
@@ -37,7 +36,7 @@ impl WaitingProduces {
 }
 
 /// The batches that were sent, and for each batch of the request why it was not.
-pub(super) type Sent<E> = (Scatter<E, Append>, Vec<Option<PartitionError>>);
+pub(super) type Sent = (Scatter<Append>, Vec<Option<PartitionError>>);
 
 fn transactional_header(records: &[u8]) -> Option<BatchHeader> {
     BatchHeader::parse(records).ok().filter(BatchHeader::is_transactional)
@@ -47,8 +46,8 @@ fn transactional_header(records: &[u8]) -> Option<BatchHeader> {
 ///
 /// # Errors
 /// The error of the whole request.
-pub(super) fn transaction_of<E: Env>(
-    broker: &Broker<E>,
+pub(super) fn transaction_of(
+    broker: &Broker,
     context: &RequestContext,
     request: &ProduceRequest,
 ) -> Result<Option<Transaction>, PartitionError> {
@@ -75,12 +74,12 @@ pub(super) fn transaction_of<E: Env>(
 
 /// Sends the batches of `append` after those of earlier requests, and after their verification. If the result is dropped before it is their
 /// turn, they are not sent.
-pub(super) fn send_later<E: Env>(
-    broker: &Rc<Broker<E>>,
+pub(super) fn send_later(
+    broker: &Rc<Broker>,
     waiting: &WaitingProduces,
     transaction: Option<Transaction>,
     append: Append,
-) -> Rc<Slot<Sent<E>>> {
+) -> Rc<Slot<Sent>> {
     let (result, is_sent) = (Rc::new(Slot::default()), Rc::new(Event::default()));
     let previous = waiting.last.replace(Rc::downgrade(&is_sent)).upgrade();
     let (task, slot) = (Rc::clone(broker), Rc::downgrade(&result));
@@ -96,11 +95,7 @@ pub(super) fn send_later<E: Env>(
     result
 }
 
-async fn send<E: Env>(
-    broker: &Broker<E>,
-    transaction: Option<&Transaction>,
-    append: Append,
-) -> Sent<E> {
+async fn send(broker: &Broker, transaction: Option<&Transaction>, append: Append) -> Sent {
     let Append { items, acks, timeout_ms, origin } = append;
     let write = |item: &AppendItem| {
         transactional_header(&item.records).map(|header| (item.partition, header.base_sequence))

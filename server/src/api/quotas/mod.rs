@@ -8,18 +8,16 @@ mod request_time;
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
-use millrace_engine::io::Env;
-use millrace_engine::metadata::access::Quotas;
-use millrace_engine::metadata::quota_kind::QuotaKind;
-
+use millrace_config::BrokerConfig;
+use millrace_config::quotas::QuotaWindows;
+use millrace_metadata::access::Quotas;
+use millrace_metadata::quota_kind::QuotaKind;
 pub(super) use mutations::Mutations;
 use precedence::{Owner, QuotaIndex, entity_name};
 pub use rate::Rate;
 pub(super) use request_time::RequestTimer;
 
 use super::{Broker, RequestContext};
-use crate::config::BrokerConfig;
-use crate::config::quotas::QuotaWindows;
 
 /// The longest pause. A paused connection does not notice that its client has left.
 const THROTTLE_MS_MAX: u64 = 600_000;
@@ -82,7 +80,7 @@ impl Throttle {
     }
 }
 
-impl<E: Env> Broker<E> {
+impl Broker {
     /// The quota that applies to a request.
     #[inline]
     pub(super) fn quota(&self, context: &RequestContext, kind: QuotaKind) -> Option<Rate> {

@@ -2,18 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use millrace_engine::io::Env;
-use millrace_engine::metadata::controller::call::{NewTopic, TopicNameOrId};
-use millrace_engine::metadata::controller::topic_name::is_internal;
-use millrace_engine::metadata::quota_kind::QuotaKind;
+use millrace_metadata::controller::call::{NewTopic, TopicNameOrId};
+use millrace_metadata::controller::topic_name::is_internal;
+use millrace_metadata::quota_kind::QuotaKind;
 
 use super::Rate;
 use crate::api::{Broker, RequestContext};
 use crate::protocol::{ApiKey, ErrorCode};
 
 /// The partitions that one request creates or deletes.
-pub(in crate::api) struct Mutations<'a, E: Env> {
-    broker: &'a Broker<E>,
+pub(in crate::api) struct Mutations<'a> {
+    broker: &'a Broker,
     context: &'a RequestContext,
     rate: Option<Rate>,
     /// Whether the client understands `THROTTLING_QUOTA_EXCEEDED`. Others are only paused.
@@ -24,10 +23,10 @@ pub(in crate::api) struct Mutations<'a, E: Env> {
     has_rejected: bool,
 }
 
-impl<'a, E: Env> Mutations<'a, E> {
+impl<'a> Mutations<'a> {
     /// A request that only validates is not limited.
     pub(in crate::api) fn new(
-        broker: &'a Broker<E>,
+        broker: &'a Broker,
         context: &'a RequestContext,
         validate_only: bool,
     ) -> Self {

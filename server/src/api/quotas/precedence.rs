@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use millrace_engine::metadata::access::{QuotaEntity, Quotas};
-use millrace_engine::metadata::quota_kind::{CLIENT_ID, QuotaKind, USER};
+use millrace_metadata::access::{QuotaEntity, Quotas};
+use millrace_metadata::quota_kind::{CLIENT_ID, QuotaKind, USER};
 
 use crate::api::activity::truncated;
 

@@ -2,10 +2,9 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use millrace_engine::io::Env;
-use millrace_engine::metadata::quota_kind::QuotaKind;
 use millrace_engine::rpc::ShardClient;
-use millrace_engine::types::Nanos;
+use millrace_formats::types::Nanos;
+use millrace_metadata::quota_kind::QuotaKind;
 
 const NANOS_PER_SECOND: f64 = 1e9;
 
@@ -36,7 +35,7 @@ impl Rate {
 
     /// Counts a usage. Returns for how many milliseconds the owner has to pause to be within the limit.
     #[must_use]
-    pub fn record<E: Env>(&self, client: &ShardClient<E>, amount: f64) -> u64 {
+    pub fn record(&self, client: &ShardClient, amount: f64) -> u64 {
         let now = client.env().now();
         let at = client.signals().quota_usage.record(
             self.key,
@@ -49,7 +48,7 @@ impl Rate {
 
     /// What [`Self::record`] would return.
     #[must_use]
-    pub fn excess_ms<E: Env>(&self, client: &ShardClient<E>, amount: f64) -> u64 {
+    pub fn excess_ms(&self, client: &ShardClient, amount: f64) -> u64 {
         let now = client.env().now();
         let at =
             client.signals().quota_usage.within_limit_at(self.key, now, self.period_ns).max(now);
@@ -57,7 +56,7 @@ impl Rate {
     }
 
     /// How much the owner can use now without a pause.
-    pub(super) fn available<E: Env>(&self, client: &ShardClient<E>) -> f64 {
+    pub(super) fn available(&self, client: &ShardClient) -> f64 {
         let now = client.env().now();
         let at =
             client.signals().quota_usage.within_limit_at(self.key, now, self.period_ns).max(now);

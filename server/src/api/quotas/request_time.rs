@@ -3,9 +3,8 @@
 use std::future::poll_fn;
 use std::rc::Rc;
 
-use millrace_engine::io::Env;
-use millrace_engine::metadata::quota_kind::QuotaKind;
-use millrace_engine::types::Nanos;
+use millrace_formats::types::Nanos;
+use millrace_metadata::quota_kind::QuotaKind;
 
 use super::Rate;
 use crate::api::{Broker, RequestContext, ResponseFuture};
@@ -18,12 +17,12 @@ const UNMEASURED_NS: f64 = 20_000.0;
 const EXCESS_SAMPLES_MAX: u64 = 10;
 
 /// Measures a request of a client that has a quota.
-pub(in crate::api) struct RequestTimer<E: Env>(Option<(Rc<Broker<E>>, Rate, Nanos)>);
+pub(in crate::api) struct RequestTimer(Option<(Rc<Broker>, Rate, Nanos)>);
 
-impl<E: Env> RequestTimer<E> {
+impl RequestTimer {
     /// Throttles the client by its earlier requests, because the next one may start before this one is complete.
     pub(in crate::api) fn start(
-        broker: &Rc<Broker<E>>,
+        broker: &Rc<Broker>,
         context: &RequestContext,
         is_exempt: bool,
     ) -> Self {

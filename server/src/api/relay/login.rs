@@ -1,7 +1,6 @@
 //! Runs both sides of a SASL exchange, for a user of the console.
 
 use bytes::Bytes;
-use millrace_engine::io::Env;
 
 use crate::api::stage::Stage;
 use crate::api::{Broker, Peer, sasl};
@@ -15,8 +14,8 @@ pub(crate) struct Session {
 }
 
 /// Authenticates a new `peer`. The error is the cause for the log.
-pub(crate) async fn authenticate<E: Env>(
-    broker: &Broker<E>,
+pub(crate) async fn authenticate(
+    broker: &Broker,
     peer: &Peer,
     mechanism: Mechanism,
     mut client: Box<dyn ClientExchange>,

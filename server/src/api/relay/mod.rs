@@ -11,8 +11,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
-use millrace_engine::codec::{Reader, Records};
-use millrace_engine::io::Env;
+use millrace_formats::codec::{Reader, Records};
+use millrace_io::Env;
 
 pub(crate) use self::login::authenticate;
 pub(crate) use self::plain::{admit_plain, charge_plain};
@@ -80,7 +80,7 @@ pub(crate) struct Processed {
     pub(crate) memory: Option<Reservation>,
 }
 
-impl<E: Env> Broker<E> {
+impl Broker {
     /// A user of the console as a client. It has the inter-broker listener, on which each broker has an address of its own.
     pub(crate) fn console_peer(
         &self,
@@ -105,8 +105,8 @@ impl<E: Env> Broker<E> {
 }
 
 /// Processes a request as if it had arrived on a connection of `peer`.
-pub(crate) async fn process<E: Env>(
-    broker: &Rc<Broker<E>>,
+pub(crate) async fn process(
+    broker: &Rc<Broker>,
     peer: &Rc<Peer>,
     frame: Bytes,
 ) -> Result<Processed, RequestError> {
@@ -125,12 +125,12 @@ pub(crate) async fn process<E: Env>(
     Ok(Processed { payload: parts.into(), pause_ms: pause_ms(env, peer), memory })
 }
 
-fn pause_ms(env: &impl Env, peer: &Peer) -> u64 {
+fn pause_ms(env: &Env, peer: &Peer) -> u64 {
     peer.take_pause().map_or(0, |until| until.ms_since(env.now()))
 }
 
 /// Whether this client knows of MillraceConsole and may send it. The permission is checked for each request.
-pub(super) fn is_offered<E: Env>(broker: &Broker<E>, context: &RequestContext) -> bool {
+pub(super) fn is_offered(broker: &Broker, context: &RequestContext) -> bool {
     let cluster = broker.config.cluster.as_ref();
     broker.controller.is_none()
         && context.client_id() == RELAY_CLIENT_ID
@@ -138,8 +138,8 @@ pub(super) fn is_offered<E: Env>(broker: &Broker<E>, context: &RequestContext) -
 }
 
 /// Starts a MillraceConsole request. Only the request inside it counts for metrics and quotas, so an idle cluster stays idle.
-pub(super) fn start<E: Env>(
-    broker: Rc<Broker<E>>,
+pub(super) fn start(
+    broker: Rc<Broker>,
     context: RequestContext,
     reader: Reader,
 ) -> Result<ResponseFuture, RequestError> {
@@ -159,7 +159,7 @@ pub(super) fn start<E: Env>(
             pause_ms: i32::try_from(pause_ms).unwrap_or(i32::MAX),
             payload,
         };
-        let outcome = respond::<E, MillraceConsoleRequest>(&broker, &context, response);
+        let outcome = respond::<MillraceConsoleRequest>(&broker, &context, response);
         match memory {
             Some(memory) => outcome.holding(memory),
             None => outcome,
@@ -167,8 +167,8 @@ pub(super) fn start<E: Env>(
     }))
 }
 
-async fn answer<E: Env>(
-    broker: &Rc<Broker<E>>,
+async fn answer(
+    broker: &Rc<Broker>,
     context: &RequestContext,
     request: MillraceConsoleRequest,
 ) -> Result<Processed, Refusal> {
@@ -203,7 +203,7 @@ async fn answer<E: Env>(
         .map_err(|error| (ErrorCode::InvalidRequest, error.to_string()))
 }
 
-async fn report<E: Env>(broker: &Broker<E>, query: Bytes) -> Result<Bytes, Refusal> {
+async fn report(broker: &Broker, query: Bytes) -> Result<Bytes, Refusal> {
     let reporter = broker.reporter.get().filter(|it| Arc::strong_count(it) <= REPORTS_MAX);
     let Some(reporter) = reporter.cloned() else {
         return Err((ErrorCode::BrokerNotAvailable, "it is starting or busy".to_owned()));

@@ -1,10 +1,9 @@
 //! The requests of the console's users to brokers without MillraceConsole. These see only this broker's principal, so this broker
 //! applies the user's ACLs and byte rates.
 
-use millrace_engine::codec::{Message, Reader};
-use millrace_engine::io::Env;
-use millrace_engine::metadata::configs::ResourceKind;
-use millrace_engine::metadata::quota_kind::QuotaKind;
+use millrace_formats::codec::{Message, Reader};
+use millrace_metadata::configs::ResourceKind;
+use millrace_metadata::quota_kind::QuotaKind;
 
 use crate::api::authorization::Operation::{Describe, DescribeConfigs, Read};
 use crate::api::authorization::Resource::{Cluster, Group, Topic};
@@ -17,8 +16,8 @@ const FETCH_VERSION_MAX: i16 = 12;
 
 /// Checks that the user gains nothing if this broker sends the request as its own. Fails with `UNSUPPORTED_VERSION` if only the other
 /// broker could decide that, or if the request changes something, which its audit log would attribute to this broker.
-pub(crate) fn admit_plain<E: Env>(
-    broker: &Broker<E>,
+pub(crate) fn admit_plain(
+    broker: &Broker,
     context: &RequestContext,
     body: Reader,
 ) -> Result<(), ErrorCode> {
@@ -70,11 +69,7 @@ pub(crate) fn admit_plain<E: Env>(
 }
 
 /// Counts the bytes of a request and its response for the user's quotas. Returns how long the user has to pause, in milliseconds.
-pub(crate) fn charge_plain<E: Env>(
-    broker: &Broker<E>,
-    context: &RequestContext,
-    bytes: usize,
-) -> u64 {
+pub(crate) fn charge_plain(broker: &Broker, context: &RequestContext, bytes: usize) -> u64 {
     let kind = match context.header.api {
         ApiKey::Produce => QuotaKind::Produce,
         ApiKey::Fetch => QuotaKind::Fetch,

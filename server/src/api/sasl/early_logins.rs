@@ -6,13 +6,12 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use millrace_engine::io::Env;
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::types::Offset;
+use millrace_config::initial_users::InitialUser;
+use millrace_formats::types::Offset;
+use millrace_metadata::MetadataImage;
 
 use super::super::{Broker, Peer, RequestError, node_logins};
 use crate::cluster::login_trial::{Answer, after_restart, try_logins};
-use crate::config::initial_users::InitialUser;
 use crate::protocol::ApiKey;
 
 /// How often a controller that has not caught up tries its own password. Milliseconds.
@@ -20,7 +19,7 @@ const TRIAL_INTERVAL_MS: u64 = 2_000;
 
 /// Lets the leader in if the password of the nodes has changed while this controller was down. The password in its files may be the
 /// outdated one, so it counts only once a controller with newer metadata has accepted it.
-pub(crate) async fn learn_own_password<E: Env>(broker: Rc<Broker<E>>) {
+pub(crate) async fn learn_own_password(broker: Rc<Broker>) {
     let env = broker.client.env();
     let controllers = node_logins::controllers(&broker.config).filter(|it| it.0.login.is_some());
     let Some((security, addresses)) = controllers else { return };
@@ -54,7 +53,7 @@ fn is_confirmed(answers: &[Answer], own: Offset) -> bool {
 }
 
 /// Whether the broker's image has the users of the cluster. That of a broker with shards always has.
-pub(super) fn knows_current_users<E: Env>(broker: &Broker<E>) -> bool {
+pub(super) fn knows_current_users(broker: &Broker) -> bool {
     broker.controller.as_ref().is_none_or(|controller| {
         controller.publish_image();
         controller.quorum.status().is_current
@@ -62,11 +61,7 @@ pub(super) fn knows_current_users<E: Env>(broker: &Broker<E>) -> bool {
 }
 
 /// Checks a request of an authenticated client.
-pub(super) fn admit<E: Env>(
-    broker: &Broker<E>,
-    peer: &Peer,
-    api: ApiKey,
-) -> Result<(), RequestError> {
+pub(super) fn admit(broker: &Broker, peer: &Peer, api: ApiKey) -> Result<(), RequestError> {
     let Some(early) = peer.sasl.early_image.borrow().clone() else { return Ok(()) };
     if !knows_current_users(broker) {
         return match serves_quorum(api) {

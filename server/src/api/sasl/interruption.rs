@@ -5,16 +5,14 @@
 
 use std::rc::Rc;
 
-use millrace_engine::io::Env;
-
 use super::super::{Broker, Outcome, Peer, ResponseFuture, encode_response};
 use crate::metrics::Metrics;
 use crate::protocol::messages::{self, Request};
 use crate::protocol::{ErrorCode, RequestHeader};
 
 /// The connection closes after the response.
-pub(in crate::api) fn interrupt<E: Env>(
-    broker: Rc<Broker<E>>,
+pub(in crate::api) fn interrupt(
+    broker: Rc<Broker>,
     peer: Rc<Peer>,
     header: RequestHeader,
 ) -> ResponseFuture {

@@ -11,15 +11,15 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_engine::io::Env;
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::types::Nanos;
+use millrace_config::sasl::{MechanismConfig, SaslConfig, SaslListener, Users};
+use millrace_formats::types::Nanos;
+use millrace_io::Env;
+use millrace_metadata::MetadataImage;
 
 pub(crate) use self::early_logins::learn_own_password;
 pub(super) use self::interruption::interrupt;
 use super::stage::Stage;
 use super::{Broker, Outcome, Peer, Principal, RequestError, ResponseFuture};
-use crate::config::sasl::{MechanismConfig, SaslConfig, SaslListener, Users};
 use crate::limits::{HANDSHAKE_MEMORY_BYTES, REAUTHENTICATION_INTERVAL_MS_MIN, TOKEN_FRAME_BYTES};
 use crate::memory_budget::MemoryBudget;
 use crate::metrics::AuthenticationResult;
@@ -45,7 +45,7 @@ struct Listener {
 }
 
 impl Authenticator {
-    pub(super) fn new(env: &impl Env, config: &SaslConfig, cluster_id: &str) -> Self {
+    pub(super) fn new(env: &Env, config: &SaslConfig, cluster_id: &str) -> Self {
         let listener = |config: &SaslListener| {
             let verifier = |of: &MechanismConfig| verifiers::verifier(env, &of.users, cluster_id);
             let verifiers = config.mechanisms.iter().map(verifier).collect();
@@ -153,11 +153,7 @@ impl Peer {
 }
 
 /// Checks that a request may start: the stage of the connection allows it, and the session has not expired.
-pub(super) fn admit<E: Env>(
-    broker: &Broker<E>,
-    peer: &Peer,
-    api: ApiKey,
-) -> Result<(), RequestError> {
+pub(super) fn admit(broker: &Broker, peer: &Peer, api: ApiKey) -> Result<(), RequestError> {
     if !peer.stage.get().allows(api) {
         return Err(RequestError::Unauthenticated(api));
     }
@@ -175,7 +171,7 @@ pub(super) fn admit<E: Env>(
 }
 
 /// Begins an exchange. Returns whether the listener has the mechanism.
-pub(super) fn begin<E: Env>(broker: &Broker<E>, peer: &Peer, name: &str, stage: Stage) -> bool {
+pub(super) fn begin(broker: &Broker, peer: &Peer, name: &str, stage: Stage) -> bool {
     let mut mechanisms = broker.sasl.mechanisms(peer);
     let Some((config, verifier)) = mechanisms.find(|(it, _)| it.mechanism.name() == name) else {
         return false;
@@ -196,7 +192,7 @@ pub(super) fn begin<E: Env>(broker: &Broker<E>, peer: &Peer, name: &str, stage: 
 }
 
 /// Waits for `connection.failed.authentication.delay.ms`. The connection closes after the response.
-pub(super) async fn fail<E: Env>(broker: &Broker<E>, peer: &Peer, cause: String) {
+pub(super) async fn fail(broker: &Broker, peer: &Peer, cause: String) {
     let env = broker.client.env();
     env.sleep_until(env.now().plus_ms(broker.config.sasl.failure_delay_ms)).await;
     peer.sasl.failure.replace(cause);
@@ -211,11 +207,7 @@ pub(super) struct Answer {
 }
 
 /// Processes a token of the client. The error is the message for the client.
-pub(super) async fn answer<E: Env>(
-    broker: &Broker<E>,
-    peer: &Peer,
-    token: &[u8],
-) -> Result<Answer, String> {
+pub(super) async fn answer(broker: &Broker, peer: &Peer, token: &[u8]) -> Result<Answer, String> {
     let exchange = peer.sasl.exchange.take().expect("the stages of tokens have an exchange");
     let mechanism = exchange.mechanism;
     let Failure { message, cause } = match step(broker, peer, exchange, token) {
@@ -231,8 +223,8 @@ pub(super) async fn answer<E: Env>(
     }))
 }
 
-fn step<E: Env>(
-    broker: &Broker<E>,
+fn step(
+    broker: &Broker,
     peer: &Peer,
     mut exchange: Exchange,
     token: &[u8],
@@ -286,11 +278,7 @@ fn step<E: Env>(
 }
 
 /// Answers a token without a request around it. Such clients learn of a failure only by the end of the connection.
-pub(super) fn answer_raw<E: Env>(
-    broker: Rc<Broker<E>>,
-    peer: Rc<Peer>,
-    token: Bytes,
-) -> ResponseFuture {
+pub(super) fn answer_raw(broker: Rc<Broker>, peer: Rc<Peer>, token: Bytes) -> ResponseFuture {
     Box::pin(async move {
         match answer(&broker, &peer, &token).await {
             Ok(answer) => Outcome::Response(super::sized_frame(answer.token)),

@@ -2,13 +2,13 @@
 
 use std::rc::Rc;
 
-use millrace_engine::io::Env;
+use millrace_config::sasl::Users;
+use millrace_io::Env;
 
-use crate::config::sasl::Users;
 use crate::sasl::scram::server::ScramVerifier;
 use crate::sasl::server::Verifier;
 
-pub(super) fn verifier(_env: &impl Env, users: &Users, cluster_id: &str) -> Rc<dyn Verifier> {
+pub(super) fn verifier(_env: &Env, users: &Users, cluster_id: &str) -> Rc<dyn Verifier> {
     match users {
         Users::Plain(users) => Rc::new(users.clone()),
         Users::Scram(hash) => Rc::new(ScramVerifier::new(*hash, cluster_id)),

@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use millrace_engine::io::Env;
-use millrace_engine::share::config::DeliveryRules;
-use millrace_engine::share::partition::{AcknowledgeError, Acknowledgement, Verdict};
-use millrace_engine::types::TopicPartition;
+use millrace_coordinators::share::config::DeliveryRules;
+use millrace_coordinators::share::partition::{AcknowledgeError, Acknowledgement, Verdict};
+use millrace_formats::types::TopicPartition;
 
 use super::hosted::{check_current, rules_of, settle};
 use super::persistence::Stored;
@@ -37,8 +36,8 @@ impl From<AcknowledgeError> for ApiError {
 }
 
 impl Acknowledgements {
-    pub fn start<E: Env>(
-        broker: &Rc<Broker<E>>,
+    pub fn start(
+        broker: &Rc<Broker>,
         context: &RequestContext,
         member: &Arc<Member>,
         topics: Vec<ShareFetchRequestTopic>,
@@ -101,8 +100,8 @@ fn parse(
 
 type Applied = Result<Option<Stored>, ApiError>;
 
-fn apply<E: Env>(
-    broker: &Rc<Broker<E>>,
+fn apply(
+    broker: &Rc<Broker>,
     member: &Member,
     rules: &DeliveryRules,
     id: TopicPartition,

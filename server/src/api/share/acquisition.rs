@@ -3,10 +3,9 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use millrace_engine::io::Env;
+use millrace_coordinators::share::partition::{Acquired, Demand, Spans};
 use millrace_engine::shard::call::{Isolation, Read, ReadError, ReadPart, Reader};
-use millrace_engine::share::partition::{Acquired, Demand, Spans};
-use millrace_engine::types::{Offset, TopicPartition};
+use millrace_formats::types::{Offset, TopicPartition};
 use millrace_tiering::read::RemoteFetch;
 
 use super::hosted::{self, Hosted, RETRY_MS, rules_of, settle};
@@ -69,11 +68,7 @@ impl Drop for Turn<'_> {
 }
 
 /// Prepares the partitions that a session has added.
-pub(super) fn attach<E: Env>(
-    broker: &Rc<Broker<E>>,
-    group: &Arc<str>,
-    partitions: &[TopicPartition],
-) {
+pub(super) fn attach(broker: &Rc<Broker>, group: &Arc<str>, partitions: &[TopicPartition]) {
     let now = broker.client.env().now();
     for &id in partitions {
         // The cause of a failed load may be gone.
@@ -90,8 +85,8 @@ pub(super) fn attach<E: Env>(
 }
 
 /// Gives a member a place without taking records. Returns `None` if a partition has enough for it, or an error.
-pub(super) async fn count<E: Env>(
-    broker: Rc<Broker<E>>,
+pub(super) async fn count(
+    broker: Rc<Broker>,
     member: Arc<Member>,
     partitions: Partitions,
     minimum: Arc<Minimum>,
@@ -119,8 +114,8 @@ pub(super) async fn count<E: Env>(
 }
 
 /// Reads local batches within the limit. With a limit of 0 it needs no disk, and gives this shard the view of the log.
-async fn read_at_most<E: Env>(
-    broker: &Broker<E>,
+async fn read_at_most(
+    broker: &Broker,
     hosted: &Hosted,
     (offset, isolation): (Offset, Isolation),
     bytes_max: usize,
@@ -132,8 +127,8 @@ async fn read_at_most<E: Env>(
 
 /// The size of a log from `offset` on, with a read that shows its end, or `None` if waiting is of no use. The size of records that are
 /// only on disk is an estimate, because they would be read twice.
-async fn measure<E: Env>(
-    broker: &Broker<E>,
+async fn measure(
+    broker: &Broker,
     hosted: &Hosted,
     (offset, isolation): (Offset, Isolation),
     bytes_min: usize,
@@ -151,8 +146,8 @@ async fn measure<E: Env>(
 }
 
 /// Takes what the partitions have now. If they have no more, the member gets a place in their queues.
-pub(super) async fn acquire<E: Env>(
-    broker: Rc<Broker<E>>,
+pub(super) async fn acquire(
+    broker: Rc<Broker>,
     member: Arc<Member>,
     partitions: Partitions,
     mut result: Acquisition,
@@ -219,8 +214,8 @@ pub(super) async fn acquire<E: Env>(
 }
 
 /// Reads about as much as the fetch takes, so that reads from disk continue where the last one has ended.
-async fn read<E: Env>(
-    broker: &Broker<E>,
+async fn read(
+    broker: &Broker,
     hosted: &Hosted,
     (offset, isolation): (Offset, Isolation),
     result: &Acquisition,
@@ -246,8 +241,8 @@ async fn read<E: Env>(
 }
 
 /// Returns an error code, which may be that of success, if reading again at once would be of no use.
-fn take<E: Env>(
-    broker: &Rc<Broker<E>>,
+fn take(
+    broker: &Rc<Broker>,
     hosted: &Rc<Hosted>,
     member: &Arc<Member>,
     (offset, isolation): (Offset, Isolation),

@@ -6,8 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use millrace_engine::io::Env;
-use millrace_engine::types::{Nanos, TopicPartition};
+use millrace_formats::types::{Nanos, TopicPartition};
 
 use super::sessions::Member;
 use super::waiting;
@@ -33,13 +32,13 @@ const WARNING_INTERVAL_MS: u64 = 10_000;
 pub(super) struct Refusals(Cell<Nanos>);
 
 /// How many partitions all sessions of the broker may have together.
-pub(super) fn partitions_max<E: Env>(broker: &Broker<E>) -> usize {
+pub(super) fn partitions_max(broker: &Broker) -> usize {
     let affordable = broker.config.millrace.memory_bytes / PARTITION_BYTES;
     usize::try_from(affordable).unwrap_or(usize::MAX).max(SESSION_PARTITIONS_MIN)
 }
 
 /// Counts the partitions that a session adds.
-pub(super) fn admit<E: Env>(broker: &Broker<E>, group: &str, count: usize) -> Result<(), ApiError> {
+pub(super) fn admit(broker: &Broker, group: &str, count: usize) -> Result<(), ApiError> {
     let limit = partitions_max(broker);
     let add = |used: usize| Some(used + count).filter(|sum| *sum <= limit);
     if broker.client.signals().share_session_partitions.fetch_update(Relaxed, Relaxed, add).is_ok()
@@ -61,8 +60,8 @@ pub(super) fn admit<E: Env>(broker: &Broker<E>, group: &str, count: usize) -> Re
 }
 
 /// Notes that a session no longer has these partitions.
-pub(super) fn leave<'a, E: Env>(
-    broker: &Rc<Broker<E>>,
+pub(super) fn leave<'a>(
+    broker: &Rc<Broker>,
     member: &Arc<Member>,
     partitions: impl IntoIterator<Item = &'a TopicPartition>,
 ) {
@@ -78,7 +77,7 @@ pub(super) fn leave<'a, E: Env>(
 }
 
 /// A shard with room keeps them, because unloading resets their metrics.
-fn retire_if_crowded<E: Env>(broker: &Broker<E>, member: &Member, ids: &[TopicPartition]) {
+fn retire_if_crowded(broker: &Broker, member: &Member, ids: &[TopicPartition]) {
     let (all, shards) = (&broker.share.partitions, usize::from(broker.client.shards()));
     if all.count() > UNUSED_MAX.min(partitions_max(broker) / UNUSED_DIVISOR / shards) {
         waiting::forget(broker, member.holder);

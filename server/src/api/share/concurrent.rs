@@ -4,11 +4,11 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use millrace_engine::io::Env;
-use millrace_engine::io::join_all::join_all;
-use millrace_engine::types::Nanos;
+use millrace_formats::types::Nanos;
+use millrace_io::Env;
+use millrace_io::event::{Slot, race};
+use millrace_io::join_all::join_all;
 
-use crate::event::{Slot, race};
 use crate::protocol::ErrorCode;
 
 /// How many operations of one request are under way at a time.
@@ -18,8 +18,8 @@ const OPERATIONS_MAX: usize = 256;
 pub(in crate::api) type Results<K, T> = BTreeMap<K, Result<T, ErrorCode>>;
 
 /// Runs an operation once for each distinct key. Those that have not finished at the deadline fail with `REQUEST_TIMED_OUT`.
-pub(in crate::api) async fn for_each<E: Env, K: Ord, T>(
-    env: &E,
+pub(in crate::api) async fn for_each<K: Ord, T>(
+    env: &Env,
     deadline: Nanos,
     keys: impl IntoIterator<Item = K>,
     operation: impl AsyncFn(&K) -> Result<T, ErrorCode>,
@@ -39,8 +39,8 @@ pub(in crate::api) async fn for_each<E: Env, K: Ord, T>(
 }
 
 /// Runs a future in a task of its own, so that it completes even if the client disconnects.
-pub(in crate::api) async fn detached<E: Env, T: 'static>(
-    env: &E,
+pub(in crate::api) async fn detached<T: 'static>(
+    env: &Env,
     future: impl Future<Output = T> + 'static,
 ) -> T {
     let slot = Rc::new(Slot::default());

@@ -11,20 +11,19 @@ mod tests;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use millrace_engine::io::Env;
+use destination::Destination;
+use letters::{FILL_BYTES, Letters, Originals, Plan};
+use millrace_coordinators::share::config::DeadLetterTarget;
+use millrace_coordinators::share::partition::FailedRecords;
+use millrace_coordinators::share::state::ShareKey;
 use millrace_engine::shard::call::{Isolation, ReadError, ReadItem};
-use millrace_engine::share::config::DeadLetterTarget;
-use millrace_engine::share::partition::FailedRecords;
-use millrace_engine::share::state::ShareKey;
-use millrace_engine::types::{Offset, TopicPartition};
+use millrace_formats::types::{Offset, TopicPartition};
 use millrace_tiering::read::RemoteFetch;
 
 use crate::api::Broker;
 use crate::memory_budget::{MemoryBudget, Reservation};
 use crate::protocol::ErrorCode;
 use crate::remote_reads;
-use destination::Destination;
-use letters::{FILL_BYTES, Letters, Originals, Plan};
 
 /// The memory of a shard for dead letters that are not committed yet. Bytes.
 const UNCOMMITTED_BYTES_MAX: usize = 8 * FILL_BYTES;
@@ -44,8 +43,8 @@ impl Default for DeadLetterRequests {
 
 /// Writes one batch for the first records of `failed`, which is sorted. Returns the offset before which all of them have committed
 /// dead letters.
-pub(super) async fn write<E: Env>(
-    broker: &Rc<Broker<E>>,
+pub(super) async fn write(
+    broker: &Rc<Broker>,
     key: &ShareKey,
     target: &DeadLetterTarget,
     failed: &[FailedRecords],
@@ -91,10 +90,7 @@ pub(super) async fn write<E: Env>(
     }
 }
 
-async fn prepare<E: Env>(
-    broker: &Broker<E>,
-    plan: &Plan,
-) -> Result<(Letters, Reservation), String> {
+async fn prepare(broker: &Broker, plan: &Plan) -> Result<(Letters, Reservation), String> {
     let (requests, env) = (&broker.share.dead_letters, broker.client.env());
     let mut turn = requests.turn.reservation();
     turn.reserve(1).await;
@@ -113,8 +109,8 @@ async fn prepare<E: Env>(
     Ok((letters, memory))
 }
 
-async fn read<E: Env>(
-    broker: &Broker<E>,
+async fn read(
+    broker: &Broker,
     partition: TopicPartition,
     offset: Offset,
 ) -> Result<Originals, String> {

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use millrace_engine::io::Env;
-use millrace_engine::share::partition::{Acquired, Demand};
-use millrace_engine::types::{Nanos, ShardId, TopicId, TopicPartition};
+use millrace_coordinators::share::partition::{Acquired, Demand};
+use millrace_formats::types::{Nanos, ShardId, TopicId, TopicPartition};
+use millrace_io::event::{race, yield_now};
 
 use super::acquisition::{self, Acquisition};
 use super::downloads::takes_turns;
@@ -17,7 +17,6 @@ use super::sessions::{Member, SessionView};
 use super::waiting::Places;
 use crate::api::other_shards::{on_shard, tell_shard};
 use crate::api::{Broker, Peer, RequestContext};
-use crate::event::{race, yield_now};
 use crate::fetch_reader::affordable_bytes;
 use crate::fetch_reader::stalled_disks::watch_read;
 use crate::memory_budget::Reservation;
@@ -43,8 +42,8 @@ pub(in crate::api) struct Limits {
 pub(in crate::api) type Delivered = Vec<(TopicPartition, Acquired)>;
 
 /// A share fetch on the shard of its connection.
-pub(in crate::api) struct Delivery<'a, E: Env> {
-    broker: &'a Rc<Broker<E>>,
+pub(in crate::api) struct Delivery<'a> {
+    broker: &'a Rc<Broker>,
     peer: &'a Peer,
     member: &'a Arc<Member>,
     places: Places,
@@ -55,14 +54,14 @@ pub(in crate::api) struct Delivery<'a, E: Env> {
 }
 
 /// `share.record.lock.duration.ms`.
-pub(in crate::api) fn lock_ms<E: Env>(broker: &Broker<E>, member: &Member) -> i32 {
+pub(in crate::api) fn lock_ms(broker: &Broker, member: &Member) -> i32 {
     i32::try_from(rules_of(broker, member.group()).lock_ms).unwrap_or(i32::MAX)
 }
 
-impl<'a, E: Env> Delivery<'a, E> {
+impl<'a> Delivery<'a> {
     /// Checks the partitions of a session, and starts to load its new ones.
     pub fn new(
-        broker: &'a Rc<Broker<E>>,
+        broker: &'a Rc<Broker>,
         context: &'a RequestContext,
         session: &'a SessionView,
     ) -> Self {

@@ -6,8 +6,8 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
-use millrace_engine::group::partition_for;
-use millrace_engine::types::Nanos;
+use millrace_coordinators::group::partition_for;
+use millrace_formats::types::Nanos;
 
 use super::expiring::Expiring;
 use super::sessions::SessionKey;

@@ -8,8 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use crossbeam_queue::ArrayQueue;
-use millrace_engine::io::Env;
-use millrace_engine::types::{Nanos, ShardId, TopicPartition};
+use millrace_formats::types::{Nanos, ShardId, TopicPartition};
 use millrace_tiering::read::{PROTECTION_MS, RemoteFetch};
 
 use super::hosted::{Hosted, settle};
@@ -73,8 +72,8 @@ impl Drop for DownloadTurn {
 }
 
 /// Keeps fetches away from a partition until its records have arrived. Returns false if it has to wait for one of the `turns`.
-pub(super) fn start<E: Env>(
-    broker: &Rc<Broker<E>>,
+pub(super) fn start(
+    broker: &Rc<Broker>,
     hosted: &Rc<Hosted>,
     turns: Option<&Arc<DownloadTurns>>,
     remote: RemoteFetch,
@@ -98,7 +97,7 @@ pub(super) fn start<E: Env>(
 }
 
 /// Notes that the records of a partition have been collected, and ends the pause of one that has got no turn.
-pub(super) fn end_turn<E: Env>(broker: &Rc<Broker<E>>, hosted: &Hosted) {
+pub(super) fn end_turn(broker: &Rc<Broker>, hosted: &Hosted) {
     let Some(next) = hosted.download_turn.take().and_then(|turn| turn.all.refused.pop()) else {
         return;
     };

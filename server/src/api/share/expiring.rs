@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millrace_engine::types::Nanos;
+use millrace_formats::types::Nanos;
 
 pub(super) struct Expiring<K> {
     ends: BTreeMap<K, Nanos>,

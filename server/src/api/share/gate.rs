@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 
 use crossbeam_queue::ArrayQueue;
-use millrace_engine::types::{Nanos, TopicPartition};
+use millrace_formats::types::{Nanos, TopicPartition};
 
 #[derive(Debug)]
 pub(super) struct Gate {

@@ -2,14 +2,14 @@
 
 use std::cell::Cell;
 
-use millrace_engine::codec::{Message, Str};
-use millrace_engine::group::share::call::{JoinPoint, JoinPoints, Lease, StateChange};
-use millrace_engine::io::Env;
-use millrace_engine::io::join_all::join_all;
-use millrace_engine::record::builder::{BatchOptions, single_record};
+use millrace_coordinators::group::share::call::{JoinPoint, JoinPoints, Lease, StateChange};
+use millrace_coordinators::share::state::{ShareKey, StateSummary, StateUpdate};
 use millrace_engine::shard::call::Isolation;
-use millrace_engine::share::state::{ShareKey, StateSummary, StateUpdate};
-use millrace_engine::types::{Nanos, Offset, TopicPartition};
+use millrace_formats::codec::{Message, Str};
+use millrace_formats::record::builder::{BatchOptions, single_record};
+use millrace_formats::types::{Nanos, Offset, TopicPartition};
+use millrace_io::event::{race, yield_now};
+use millrace_io::join_all::join_all;
 
 use super::{log_ends, state_changes, state_store};
 use crate::api::Broker;
@@ -17,7 +17,6 @@ use crate::api::leader::Leader;
 use crate::api::simulated_broker::{self, Client};
 use crate::cluster::test_follower::start_follower;
 use crate::cluster::test_node::{on_shard, start_node};
-use crate::event::{race, yield_now};
 use crate::metrics::Counters;
 use crate::protocol::frame::response_frame;
 use crate::protocol::messages::alter_share_group_offsets::*;

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use millrace_engine::io::Env;
+use millrace_coordinators::share::config::DeliveryRules;
+use millrace_coordinators::share::partition::{DeliveryStats, Holder, SharePartition};
+use millrace_coordinators::share::state::ShareKey;
 use millrace_engine::shard::call::ReadItem;
-use millrace_engine::share::config::DeliveryRules;
-use millrace_engine::share::partition::{DeliveryStats, Holder, SharePartition};
-use millrace_engine::share::state::ShareKey;
-use millrace_engine::types::{LeaderEpoch, Nanos, Offset, TopicId, TopicPartition};
+use millrace_formats::types::{LeaderEpoch, Nanos, Offset, TopicId, TopicPartition};
+use millrace_io::event::{Event, race};
 
 use super::downloads::DownloadTurn;
 use super::last_delivery::{Offers, end_offers};
@@ -18,7 +18,6 @@ use super::persistence::{self, Persistence};
 use super::route::locate;
 use super::waiting::{self, WaitingFetches};
 use crate::api::Broker;
-use crate::event::{Event, race};
 use crate::protocol::ErrorCode;
 
 /// A share partition that has nothing left to do is unloaded after this time without a fetch.
@@ -71,11 +70,7 @@ impl Hosted {
     }
 
     /// Whether the records of a read that began in `epoch` can be delivered.
-    pub fn may_deliver<E: Env>(
-        self: &Rc<Self>,
-        broker: &Rc<Broker<E>>,
-        epoch: LeaderEpoch,
-    ) -> bool {
+    pub fn may_deliver(self: &Rc<Self>, broker: &Rc<Broker>, epoch: LeaderEpoch) -> bool {
         check_current(broker, self)
             && self.leader_epoch.get() == epoch
             && self.persistence.allows_delivery()
@@ -151,15 +146,12 @@ impl HostedPartitions {
 }
 
 /// The current settings of a group.
-pub(super) fn rules_of<E: Env>(broker: &Broker<E>, group: &str) -> DeliveryRules {
+pub(super) fn rules_of(broker: &Broker, group: &str) -> DeliveryRules {
     broker.client.with_image(|image| broker.config.share.delivery.of_group(image, group))
 }
 
 /// The leader epoch and the partition epoch of a partition that this shard leads.
-fn own_epochs<E: Env>(
-    broker: &Broker<E>,
-    id: TopicPartition,
-) -> Result<(LeaderEpoch, i32), ErrorCode> {
+fn own_epochs(broker: &Broker, id: TopicPartition) -> Result<(LeaderEpoch, i32), ErrorCode> {
     broker.client.with_image(|image| match locate(broker, image, id)? {
         (shard, it) if shard == broker.client.shard() => Ok((it.leader_epoch, it.partition_epoch)),
         _ => Err(ErrorCode::NotLeaderOrFollower),
@@ -167,7 +159,7 @@ fn own_epochs<E: Env>(
 }
 
 /// Unloads a share partition whose log has another leader or shard. Returns whether it is still hosted.
-pub(super) fn check_current<E: Env>(broker: &Rc<Broker<E>>, hosted: &Rc<Hosted>) -> bool {
+pub(super) fn check_current(broker: &Rc<Broker>, hosted: &Rc<Hosted>) -> bool {
     match own_epochs(broker, hosted.key.partition) {
         Ok((leader_epoch, epoch)) => {
             // The log may have been in another directory meanwhile, and so on another shard.
@@ -186,8 +178,8 @@ pub(super) fn check_current<E: Env>(broker: &Rc<Broker<E>>, hosted: &Rc<Hosted>)
 }
 
 /// Returns the share partition for a fetch, and starts to load it if necessary.
-pub(super) fn host<E: Env>(
-    broker: &Rc<Broker<E>>,
+pub(super) fn host(
+    broker: &Rc<Broker>,
     group: &Arc<str>,
     id: TopicPartition,
     now: Nanos,
@@ -224,7 +216,7 @@ pub(super) fn host<E: Env>(
 }
 
 /// Forgets a share partition with its locks. The next fetch loads it again.
-pub(super) fn unload<E: Env>(broker: &Broker<E>, hosted: &Hosted) {
+pub(super) fn unload(broker: &Broker, hosted: &Hosted) {
     if hosted.is_unloaded.replace(true) {
         return;
     }
@@ -237,7 +229,7 @@ pub(super) fn unload<E: Env>(broker: &Broker<E>, hosted: &Hosted) {
 }
 
 /// Starts what the last change requires: a write, dead letters, a waiting fetch, or an earlier timer.
-pub(super) fn settle<E: Env>(broker: &Rc<Broker<E>>, hosted: &Rc<Hosted>) {
+pub(super) fn settle(broker: &Rc<Broker>, hosted: &Rc<Hosted>) {
     if hosted.is_unloaded.get() {
         return;
     }
@@ -249,7 +241,7 @@ pub(super) fn settle<E: Env>(broker: &Rc<Broker<E>>, hosted: &Rc<Hosted>) {
 }
 
 /// Releases the records of a member on this shard.
-pub(super) fn release<E: Env>(broker: &Rc<Broker<E>>, group: &Arc<str>, holder: Holder) {
+pub(super) fn release(broker: &Rc<Broker>, group: &Arc<str>, holder: Holder) {
     waiting::forget(broker, holder);
     let (now, rules) = (broker.client.env().now(), rules_of(broker, group));
     for hosted in broker.share.partitions.of_group(group) {
@@ -261,7 +253,7 @@ pub(super) fn release<E: Env>(broker: &Rc<Broker<E>>, group: &Arc<str>, holder: 
     }
 }
 
-async fn run_timer<E: Env>(broker: Rc<Broker<E>>, hosted: Rc<Hosted>) {
+async fn run_timer(broker: Rc<Broker>, hosted: Rc<Hosted>) {
     let env = broker.client.env();
     while check_current(&broker, &hosted) {
         race(hosted.timer_changed.wait(), env.sleep_until(hosted.timer_deadline.get())).await;
@@ -271,7 +263,7 @@ async fn run_timer<E: Env>(broker: Rc<Broker<E>>, hosted: Rc<Hosted>) {
     }
 }
 
-fn on_deadline<E: Env>(broker: &Rc<Broker<E>>, hosted: &Rc<Hosted>, now: Nanos) {
+fn on_deadline(broker: &Rc<Broker>, hosted: &Rc<Hosted>, now: Nanos) {
     let has_work = hosted.with(|records| {
         records.rules = rules_of(broker, &hosted.key.group);
         let was_stored = records.unstored().is_none();

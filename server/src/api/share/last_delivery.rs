@@ -7,10 +7,10 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use millrace_engine::io::Env;
+use millrace_coordinators::share::partition::{Acquired, Spans};
 use millrace_engine::shard::call::{Isolation, ReadPart};
-use millrace_engine::share::partition::{Acquired, Spans};
-use millrace_engine::types::{Nanos, Offset, TopicPartition};
+use millrace_formats::types::{Nanos, Offset, TopicPartition};
+use millrace_io::event::{Event, race};
 use millrace_tiering::read::RemoteFetch;
 
 use super::hosted::{Hosted, check_current, rules_of, settle};
@@ -19,7 +19,6 @@ use super::pauses::{self, Pause};
 use super::sessions::Member;
 use super::waiting::isolation;
 use crate::api::Broker;
-use crate::event::{Event, race};
 use crate::remote_reads;
 
 /// The longest time between two questions whether the member is still busy.
@@ -55,7 +54,7 @@ impl Offers {
 }
 
 /// Ends the offers whose records their members neither hold nor can get.
-pub(super) fn end_offers<E: Env>(broker: &Broker<E>, hosted: &Hosted) {
+pub(super) fn end_offers(broker: &Broker, hosted: &Hosted) {
     let is_over = |offer: &mut Rc<Offer>| {
         let lasts = hosted.with(|records| match offer.stage.get() {
             Stage::Collected => records.holds(offer.member.holder, offer.offset),
@@ -71,8 +70,8 @@ pub(super) fn end_offers<E: Env>(broker: &Broker<E>, hosted: &Hosted) {
 }
 
 /// Prepares the delivery of a record that a fetch was offered.
-pub(super) fn start<E: Env>(
-    broker: &Rc<Broker<E>>,
+pub(super) fn start(
+    broker: &Rc<Broker>,
     hosted: &Rc<Hosted>,
     member: &Arc<Member>,
     offset: Offset,
@@ -90,7 +89,7 @@ pub(super) fn start<E: Env>(
     env.spawn(run(Rc::clone(broker), Rc::clone(hosted), offer));
 }
 
-async fn run<E: Env>(broker: Rc<Broker<E>>, hosted: Rc<Hosted>, offer: Rc<Offer>) {
+async fn run(broker: Rc<Broker>, hosted: Rc<Hosted>, offer: Rc<Offer>) {
     let (env, member) = (broker.client.env(), &offer.member);
     let pause = Pause { session: member.key.clone(), ticket: env.random().cast_signed() };
     let has_begun = pauses::begin(&broker, pause.clone()).await;
@@ -108,11 +107,11 @@ async fn run<E: Env>(broker: Rc<Broker<E>>, hosted: Rc<Hosted>, offer: Rc<Offer>
     }
 }
 
-async fn keep_paused<E: Env>(
-    broker: &Rc<Broker<E>>,
+async fn keep_paused(
+    broker: &Rc<Broker>,
     hosted: &Rc<Hosted>,
     offer: &Offer,
-    brokers: &mut PausedBrokers<'_, E>,
+    brokers: &mut PausedBrokers<'_>,
 ) {
     let (env, mut interval_ms) = (broker.client.env(), 1);
     while check_current(broker, hosted) {
@@ -135,8 +134,8 @@ async fn keep_paused<E: Env>(
 
 /// Acquires the record that is due, and returns it with the memory that it keeps in use. The offer ends if the member no longer wants the
 /// partition, or after a failure, which the next ordinary read reports.
-pub(super) async fn collect<E: Env>(
-    broker: Rc<Broker<E>>,
+pub(super) async fn collect(
+    broker: Rc<Broker>,
     member: Arc<Member>,
     id: TopicPartition,
     is_wanted: bool,
@@ -161,8 +160,8 @@ pub(super) async fn collect<E: Env>(
 }
 
 /// Reads the batch again, because no memory is reserved for it between two fetches.
-async fn read<E: Env>(
-    broker: &Broker<E>,
+async fn read(
+    broker: &Broker,
     hosted: &Hosted,
     offset: Offset,
     isolation: Isolation,

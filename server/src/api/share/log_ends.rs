@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use millrace_engine::group::share::call::{JoinPoint, JoinPoints};
-use millrace_engine::io::Env;
-use millrace_engine::io::join_all::join_all;
+use millrace_coordinators::group::share::call::{JoinPoint, JoinPoints};
 use millrace_engine::shard::call::{Isolation, OffsetSpec};
-use millrace_engine::types::{Nanos, Offset, TopicPartition};
+use millrace_formats::types::{Nanos, Offset, TopicPartition};
+use millrace_io::join_all::join_all;
 
 use super::concurrent::{Results, for_each};
 use crate::api::Broker;
@@ -20,8 +19,8 @@ const RETRY_BACKOFF_MS: u64 = 25;
 const TIMESTAMP_MARGIN_MS: i64 = 60_000;
 
 /// Finds the high watermarks, or the last stable offsets for [`Isolation::Committed`]. Retries failures until the deadline.
-pub(in crate::api) async fn find<E: Env>(
-    broker: &Broker<E>,
+pub(in crate::api) async fn find(
+    broker: &Broker,
     partitions: Vec<TopicPartition>,
     isolation: Isolation,
     deadline: Nanos,
@@ -31,8 +30,8 @@ pub(in crate::api) async fn find<E: Env>(
 }
 
 /// Finds the first offsets that are not deleted, or 0 if the leader does not let this broker ask. Retries failures until the deadline.
-pub(in crate::api) async fn find_starts<E: Env>(
-    broker: &Broker<E>,
+pub(in crate::api) async fn find_starts(
+    broker: &Broker,
     partitions: Vec<TopicPartition>,
     deadline: Nanos,
 ) -> Results<TopicPartition, Offset> {
@@ -47,8 +46,8 @@ pub(in crate::api) async fn find_starts<E: Env>(
 }
 
 /// Finds lower bounds of the offsets at which the logs ended when a group joined. Retries failures until the deadline.
-pub(super) async fn find_at_join<E: Env>(
-    broker: &Broker<E>,
+pub(super) async fn find_at_join(
+    broker: &Broker,
     points: &JoinPoints,
     deadline: Nanos,
 ) -> Results<TopicPartition, Offset> {
@@ -57,8 +56,8 @@ pub(super) async fn find_at_join<E: Env>(
 }
 
 /// Each leader has its own attempts, so that a silent one does not use up the time of the others.
-async fn ask_all<E: Env>(
-    broker: &Broker<E>,
+async fn ask_all(
+    broker: &Broker,
     partitions: Vec<TopicPartition>,
     deadline: Nanos,
     ask: &impl AsyncFn(&TopicPartition) -> Result<Offset, ErrorCode>,
@@ -83,13 +82,13 @@ async fn ask_all<E: Env>(
     join_all(attempts).await.into_iter().flatten().collect()
 }
 
-fn leader_of<E: Env>(broker: &Broker<E>, id: TopicPartition) -> Result<Leader<'_, E>, ErrorCode> {
+fn leader_of(broker: &Broker, id: TopicPartition) -> Result<Leader<'_>, ErrorCode> {
     Leader::of(broker, &broker.share.leaders, id)
 }
 
 /// ListOffsets needs `Describe` on the topic, which the principal of a broker may lack. The ends of leader epochs then take its place,
 /// because they need only `ClusterAction`.
-impl<E: Env> Leader<'_, E> {
+impl Leader<'_> {
     async fn end(&self, isolation: Isolation) -> Result<Offset, ErrorCode> {
         match self.offset(OffsetSpec::Latest, isolation).await {
             Err(ErrorCode::TopicAuthorizationFailed) => self.epoch_end(self.epoch).await,

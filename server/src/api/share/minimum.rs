@@ -2,8 +2,8 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use millrace_engine::share::partition::Holder;
-use millrace_engine::types::ShardId;
+use millrace_coordinators::share::partition::Holder;
+use millrace_formats::types::ShardId;
 
 use super::route::Partitions;
 

@@ -32,9 +32,9 @@ pub(super) mod state_store;
 mod tests;
 pub(super) mod waiting;
 
-use millrace_engine::share::partition::DeliveryStats;
-use millrace_engine::share::state::ShareKey;
-use millrace_engine::types::Nanos;
+use millrace_coordinators::share::partition::DeliveryStats;
+use millrace_coordinators::share::state::ShareKey;
+use millrace_formats::types::Nanos;
 
 /// What one shard keeps for share groups.
 #[derive(Default)]

@@ -5,12 +5,11 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use millrace_engine::group::share::call::SharePartitionsCall;
-use millrace_engine::io::Env;
-use millrace_engine::io::join_all::join_all;
-use millrace_engine::share::coordinator::record::GROUP_ID_BYTES_MAX;
-use millrace_engine::share::state::ShareKey;
-use millrace_engine::types::{NodeId, TopicPartition};
+use millrace_coordinators::group::share::call::SharePartitionsCall;
+use millrace_coordinators::share::coordinator::record::GROUP_ID_BYTES_MAX;
+use millrace_coordinators::share::state::ShareKey;
+use millrace_formats::types::{NodeId, TopicPartition};
+use millrace_io::join_all::join_all;
 
 use super::concurrent::{Results, for_each};
 use super::pauses::{self, Pause};
@@ -47,8 +46,8 @@ pub(super) type NoticeQueues = RequestQueues<Request>;
 
 /// Makes the leaders of these partitions forget what they know of a group. If one does not answer, this waits until it no longer trusts
 /// its state.
-pub(super) async fn announce_change<E: Env>(
-    broker: &Rc<Broker<E>>,
+pub(super) async fn announce_change(
+    broker: &Rc<Broker>,
     group: &Arc<str>,
     partitions: Vec<TopicPartition>,
 ) {
@@ -69,10 +68,7 @@ pub(super) async fn announce_change<E: Env>(
 
 /// The brokers from which a member of the group can get records: this one, and the leaders of the group's topics. If the coordinator
 /// does not name these, it is all brokers that are not fenced.
-pub(super) async fn serving_brokers<E: Env>(
-    broker: &Rc<Broker<E>>,
-    key: &ShareKey,
-) -> BTreeSet<NodeId> {
+pub(super) async fn serving_brokers(broker: &Rc<Broker>, key: &ShareKey) -> BTreeSet<NodeId> {
     let env = broker.client.env();
     let coordinator = fanout::group_partition(&broker.client, &key.group)
         .and_then(|log| broker.image().topics.partition(log).map(|it| it.leader))
@@ -88,7 +84,7 @@ pub(super) async fn serving_brokers<E: Env>(
 }
 
 /// Empty unless this broker coordinates the group, and the group has the topic of `key`.
-async fn name_leaders<E: Env>(broker: &Broker<E>, key: &ShareKey) -> Vec<NodeId> {
+async fn name_leaders(broker: &Broker, key: &ShareKey) -> Vec<NodeId> {
     let call = SharePartitionsCall { group_id: key.group.to_string() };
     let topics = fanout::call_group(&broker.client, &key.group, call).await.unwrap_or_default();
     if !topics.contains_key(&key.partition.topic_id) {
@@ -102,8 +98,8 @@ async fn name_leaders<E: Env>(broker: &Broker<E>, key: &ShareKey) -> Vec<NodeId>
 }
 
 /// Sends [`PAUSE`] or [`RESUME`] to these brokers.
-pub(super) async fn broadcast<E: Env>(
-    broker: &Rc<Broker<E>>,
+pub(super) async fn broadcast(
+    broker: &Rc<Broker>,
     nodes: BTreeSet<NodeId>,
     key: &ShareKey,
     notice: i8,
@@ -115,8 +111,8 @@ pub(super) async fn broadcast<E: Env>(
     for_each(env, env.now().plus_ms(ANSWER_MS), nodes, tell).await
 }
 
-async fn send<E: Env>(
-    broker: &Rc<Broker<E>>,
+async fn send(
+    broker: &Rc<Broker>,
     node: NodeId,
     key: ShareKey,
     notice: Notice,
@@ -131,8 +127,8 @@ async fn send<E: Env>(
 }
 
 /// Answers a request that has notices.
-pub(in crate::api) async fn handle<E: Env>(
-    broker: &Rc<Broker<E>>,
+pub(in crate::api) async fn handle(
+    broker: &Rc<Broker>,
     context: &RequestContext,
     request: Request,
 ) -> Response {
@@ -152,11 +148,7 @@ pub(in crate::api) async fn handle<E: Env>(
     request.response(results)
 }
 
-async fn receive<E: Env>(
-    broker: &Rc<Broker<E>>,
-    key: ShareKey,
-    notice: &Notice,
-) -> Result<Answer, ErrorCode> {
+async fn receive(broker: &Rc<Broker>, key: ShareKey, notice: &Notice) -> Result<Answer, ErrorCode> {
     let pause = || {
         let is_valid =
             is_share_member_id(&notice.member_id) && key.group.len() <= GROUP_ID_BYTES_MAX;

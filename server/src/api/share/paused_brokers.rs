@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use millrace_engine::io::Env;
-use millrace_engine::share::state::ShareKey;
-use millrace_engine::types::{Nanos, NodeId};
+use millrace_coordinators::share::state::ShareKey;
+use millrace_formats::types::{Nanos, NodeId};
 
 use super::notices::{self, PAUSE, RESUME};
 use super::pauses::Pause;
@@ -15,8 +14,8 @@ use crate::api::Broker;
 pub(super) const EXTENSION_MS: u64 = 500;
 
 /// The brokers of one pause, which has begun on this broker.
-pub(super) struct PausedBrokers<'a, E: Env> {
-    broker: &'a Rc<Broker<E>>,
+pub(super) struct PausedBrokers<'a> {
+    broker: &'a Rc<Broker>,
     key: &'a ShareKey,
     pause: Pause,
     told: BTreeSet<NodeId>,
@@ -24,8 +23,8 @@ pub(super) struct PausedBrokers<'a, E: Env> {
     extend_at: Nanos,
 }
 
-impl<'a, E: Env> PausedBrokers<'a, E> {
-    pub fn new(broker: &'a Rc<Broker<E>>, key: &'a ShareKey, pause: Pause) -> Self {
+impl<'a> PausedBrokers<'a> {
+    pub fn new(broker: &'a Rc<Broker>, key: &'a ShareKey, pause: Pause) -> Self {
         let own = BTreeSet::from([broker.node_id()]);
         Self { broker, key, pause, told: own.clone(), busy: own, extend_at: Nanos::default() }
     }

@@ -8,9 +8,8 @@ use std::future::ready;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use millrace_engine::io::Env;
-use millrace_engine::io::join_all::join_all;
-use millrace_engine::types::Nanos;
+use millrace_formats::types::Nanos;
+use millrace_io::join_all::join_all;
 
 use super::expiring::Expiring;
 use super::sessions::SessionKey;
@@ -56,12 +55,12 @@ impl Pauses {
     }
 }
 
-fn insert<E: Env>(broker: &Broker<E>, pause: &Pause, now: Nanos) {
+fn insert(broker: &Broker, pause: &Pause, now: Nanos) {
     broker.share.pauses.0.borrow_mut().insert(pause.clone(), now.plus_ms(PAUSE_MS));
     tell_member(broker, &pause.session);
 }
 
-fn tell_member<E: Env>(broker: &Broker<E>, session: &SessionKey) {
+fn tell_member(broker: &Broker, session: &SessionKey) {
     if let Some((member, _)) = broker.share.sessions.find(session) {
         member.gate.pause_until(broker.share.pauses.end_of(session));
         member.wake(broker, None);
@@ -69,7 +68,7 @@ fn tell_member<E: Env>(broker: &Broker<E>, session: &SessionKey) {
 }
 
 /// Begins a pause for this broker. Returns false if the member has another one.
-pub(super) async fn begin<E: Env>(broker: &Rc<Broker<E>>, pause: Pause) -> bool {
+pub(super) async fn begin(broker: &Rc<Broker>, pause: Pause) -> bool {
     on_shard(broker, pause.session.shard(broker), move |broker| {
         let now = broker.client.env().now();
         let is_first = broker.share.pauses.end_of(&pause.session) <= now;
@@ -82,7 +81,7 @@ pub(super) async fn begin<E: Env>(broker: &Rc<Broker<E>>, pause: Pause) -> bool 
 }
 
 /// Adds or extends a pause. Returns whether the member is busy with records of this broker, may be closing, or another pause goes first.
-pub(super) async fn extend<E: Env>(broker: &Rc<Broker<E>>, pause: Pause) -> bool {
+pub(super) async fn extend(broker: &Rc<Broker>, pause: Pause) -> bool {
     on_shard(broker, pause.session.shard(broker), move |broker| {
         let (pauses, now) = (&broker.share.pauses, broker.client.env().now());
         if pauses.has_room_for(&pause, now) {
@@ -99,7 +98,7 @@ pub(super) async fn extend<E: Env>(broker: &Rc<Broker<E>>, pause: Pause) -> bool
 }
 
 /// A shard looks at the gate and acquires in one step, so a paused member that has no records there gets none later.
-async fn is_occupied<E: Env>(broker: &Rc<Broker<E>>, session: &SessionKey) -> bool {
+async fn is_occupied(broker: &Rc<Broker>, session: &SessionKey) -> bool {
     let Some((member, shards)) = broker.share.sessions.find(session) else { return false };
     let answers = shards.into_iter().map(|shard| {
         let member = Arc::clone(&member);
@@ -112,7 +111,7 @@ async fn is_occupied<E: Env>(broker: &Rc<Broker<E>>, session: &SessionKey) -> bo
     join_all(answers).await.contains(&true)
 }
 
-pub(super) fn end<E: Env>(broker: &Rc<Broker<E>>, pause: Pause) {
+pub(super) fn end(broker: &Rc<Broker>, pause: Pause) {
     tell_shard(broker, pause.session.shard(broker), move |broker| {
         broker.share.pauses.0.borrow_mut().remove(&pause);
         tell_member(broker, &pause.session);

@@ -4,18 +4,17 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use millrace_engine::io::Env;
+use millrace_coordinators::share::config::{DeliveryRules, OffsetReset};
+use millrace_coordinators::share::partition::{Revision, SharePartition};
+use millrace_coordinators::share::state::{ShareKey, StateUpdate, StoredState};
 use millrace_engine::shard::call::{EpochQuery, FindEpochEnds, OffsetQuery, OffsetSpec, ReadError};
-use millrace_engine::share::config::{DeliveryRules, OffsetReset};
-use millrace_engine::share::partition::{Revision, SharePartition};
-use millrace_engine::share::state::{ShareKey, StateUpdate, StoredState};
-use millrace_engine::types::{LeaderEpoch, Nanos, Offset};
+use millrace_formats::types::{LeaderEpoch, Nanos, Offset};
+use millrace_io::event::Slot;
 
 use super::hosted::{Hosted, RETRY_MS, check_current, rules_of, settle, unload};
 use super::waiting::{self, isolation};
 use super::{dead_letters, state_store};
 use crate::api::Broker;
-use crate::event::Slot;
 use crate::protocol::ErrorCode;
 use crate::remote_reads;
 
@@ -87,7 +86,7 @@ impl Persistence {
 
 /// Unloads a share partition whose state was deleted or replaced. It waits for the request in flight, because no epoch would fence that
 /// in a new group of the same name.
-pub(super) async fn discard<E: Env>(broker: Rc<Broker<E>>, key: ShareKey) {
+pub(super) async fn discard(broker: Rc<Broker>, key: ShareKey) {
     let Some(hosted) = broker.share.partitions.get(&key.group, key.partition) else { return };
     unload(&broker, &hosted);
     let env = broker.client.env();
@@ -97,7 +96,7 @@ pub(super) async fn discard<E: Env>(broker: Rc<Broker<E>>, key: ShareKey) {
     }
 }
 
-pub(super) fn start_work<E: Env>(broker: &Rc<Broker<E>>, hosted: &Rc<Hosted>) {
+pub(super) fn start_work(broker: &Rc<Broker>, hosted: &Rc<Hosted>) {
     let (own, env) = (&hosted.persistence, broker.client.env());
     if hosted.with(|records| records.failed().next().is_some()) == Some(true)
         && !own.is_writing_dead_letters.replace(true)
@@ -122,7 +121,7 @@ pub(super) fn start_work<E: Env>(broker: &Rc<Broker<E>>, hosted: &Rc<Hosted>) {
     }
 }
 
-async fn read_queued<E: Env>(broker: Rc<Broker<E>>) {
+async fn read_queued(broker: Rc<Broker>) {
     let reads = &broker.share.state_reads;
     let next = || reads.queued.borrow_mut().pop_front();
     while let Some(hosted) = next() {
@@ -135,7 +134,7 @@ async fn read_queued<E: Env>(broker: Rc<Broker<E>>) {
     reads.running.update(|count| count - 1);
 }
 
-fn finish<E: Env>(broker: &Rc<Broker<E>>, hosted: &Rc<Hosted>, result: Result<(), ErrorCode>) {
+fn finish(broker: &Rc<Broker>, hosted: &Rc<Hosted>, result: Result<(), ErrorCode>) {
     let own = &hosted.persistence;
     own.is_running.set(false);
     own.has_failed.set(result.is_err());
@@ -170,7 +169,7 @@ fn finish<E: Env>(broker: &Rc<Broker<E>>, hosted: &Rc<Hosted>, result: Result<()
     settle(broker, hosted);
 }
 
-async fn write<E: Env>(broker: &Rc<Broker<E>>, hosted: &Rc<Hosted>) -> Result<(), ErrorCode> {
+async fn write(broker: &Rc<Broker>, hosted: &Rc<Hosted>) -> Result<(), ErrorCode> {
     let (own, now) = (&hosted.persistence, broker.client.env().now());
     if broker.config.cluster.is_some() && now >= own.trusted_until.get() {
         let state = state_store::read(broker, &hosted.key, own.epoch.get()).await?;
@@ -194,7 +193,7 @@ async fn write<E: Env>(broker: &Rc<Broker<E>>, hosted: &Rc<Hosted>) -> Result<()
     Ok(())
 }
 
-async fn read<E: Env>(broker: &Broker<E>, hosted: &Hosted) -> Result<(), ErrorCode> {
+async fn read(broker: &Broker, hosted: &Hosted) -> Result<(), ErrorCode> {
     let (own, epoch) = (&hosted.persistence, hosted.leader_epoch.get());
     own.is_doubted.set(false);
     let mut state = state_store::read(broker, &hosted.key, epoch).await?;
@@ -215,8 +214,8 @@ async fn read<E: Env>(broker: &Broker<E>, hosted: &Hosted) -> Result<(), ErrorCo
 }
 
 /// Whether the state in memory, with its locks, is still valid in `epoch`.
-async fn continues<E: Env>(
-    broker: &Broker<E>,
+async fn continues(
+    broker: &Broker,
     hosted: &Hosted,
     epoch: LeaderEpoch,
     state: &StoredState,
@@ -231,8 +230,8 @@ async fn continues<E: Env>(
 }
 
 /// Replaces the state in memory with the part of the stored one before `log_end`.
-async fn load<E: Env>(
-    broker: &Broker<E>,
+async fn load(
+    broker: &Broker,
     hosted: &Hosted,
     epoch: LeaderEpoch,
     mut state: StoredState,
@@ -261,8 +260,8 @@ async fn load<E: Env>(
 }
 
 /// Up to where the log is the same as in an earlier `epoch`. After a loss of records, later offsets have been given to new ones.
-async fn common_end<E: Env>(
-    broker: &Broker<E>,
+async fn common_end(
+    broker: &Broker,
     hosted: &Hosted,
     current_epoch: LeaderEpoch,
     epoch: LeaderEpoch,
@@ -278,8 +277,8 @@ async fn common_end<E: Env>(
     }
 }
 
-async fn write_whole<E: Env>(
-    broker: &Broker<E>,
+async fn write_whole(
+    broker: &Broker,
     hosted: &Hosted,
     leader_epoch: LeaderEpoch,
     state: &StoredState,
@@ -296,11 +295,7 @@ async fn write_whole<E: Env>(
 }
 
 /// Applies `share.auto.offset.reset`.
-async fn reset_offset<E: Env>(
-    broker: &Broker<E>,
-    hosted: &Hosted,
-    rules: &DeliveryRules,
-) -> Option<Offset> {
+async fn reset_offset(broker: &Broker, hosted: &Hosted, rules: &DeliveryRules) -> Option<Offset> {
     let spec = match rules.reset {
         OffsetReset::Earliest => OffsetSpec::Earliest,
         OffsetReset::Latest => OffsetSpec::Latest,
@@ -320,7 +315,7 @@ async fn reset_offset<E: Env>(
 }
 
 /// Tries until the records have their dead letters, or the group no longer wants any.
-async fn write_dead_letters<E: Env>(broker: Rc<Broker<E>>, hosted: Rc<Hosted>) {
+async fn write_dead_letters(broker: Rc<Broker>, hosted: Rc<Hosted>) {
     let (env, key, mut pause_ms) = (broker.client.env(), &hosted.key, RETRY_MS);
     let mut last_error = String::new();
     while check_current(&broker, &hosted)

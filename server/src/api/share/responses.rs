@@ -1,7 +1,6 @@
 //! What the responses to ShareFetch and ShareAcknowledge have in common.
 
-use millrace_engine::io::Env;
-use millrace_engine::types::TopicPartition;
+use millrace_formats::types::TopicPartition;
 
 use crate::api::fetch::current_leader;
 use crate::api::{Broker, RequestContext};
@@ -11,8 +10,8 @@ use crate::protocol::messages::fetch::FetchResponseNodeEndpoint;
 use crate::protocol::messages::share_fetch::ShareFetchResponseCurrentLeader;
 
 /// The leader to name after this error. Its address is added to `endpoints`.
-pub(in crate::api) fn leader_after<E: Env>(
-    broker: &Broker<E>,
+pub(in crate::api) fn leader_after(
+    broker: &Broker,
     context: &RequestContext,
     id: TopicPartition,
     error_code: i16,

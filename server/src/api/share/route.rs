@@ -3,10 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
-use millrace_engine::io::Env;
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::topics::{PartitionImage, Topics};
-use millrace_engine::types::{ShardId, TopicId, TopicPartition};
+use millrace_formats::types::{ShardId, TopicId, TopicPartition};
+use millrace_metadata::MetadataImage;
+use millrace_metadata::topics::{PartitionImage, Topics};
 
 use crate::api::authorization::{Operation, Resource};
 use crate::api::{Broker, RequestContext};
@@ -20,11 +19,11 @@ pub(super) type Partitions = Arc<[TopicPartition]>;
 pub(super) struct TopicsVersion(Weak<Topics>);
 
 impl TopicsVersion {
-    pub fn of<E: Env>(broker: &Broker<E>) -> Self {
+    pub fn of(broker: &Broker) -> Self {
         Self(broker.client.with_image(|image| Arc::downgrade(&image.topics)))
     }
 
-    pub fn is_current<E: Env>(&self, broker: &Broker<E>) -> bool {
+    pub fn is_current(&self, broker: &Broker) -> bool {
         broker.client.with_image(|image| std::ptr::eq(self.0.as_ptr(), &*image.topics))
     }
 }
@@ -40,7 +39,7 @@ pub(super) struct Route {
 }
 
 impl Route {
-    pub fn new<E: Env>(broker: &Broker<E>, partitions: &BTreeSet<TopicPartition>) -> Self {
+    pub fn new(broker: &Broker, partitions: &BTreeSet<TopicPartition>) -> Self {
         let (mut shards, mut errors) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
         let image = broker.image();
         for &id in partitions {
@@ -64,8 +63,8 @@ impl Route {
 }
 
 /// Returns a partition that this broker leads, and its shard.
-pub(super) fn locate<'a, E: Env>(
-    broker: &Broker<E>,
+pub(super) fn locate<'a>(
+    broker: &Broker,
     image: &'a MetadataImage,
     id: TopicPartition,
 ) -> Result<(ShardId, &'a PartitionImage), ErrorCode> {
@@ -78,8 +77,8 @@ pub(super) fn locate<'a, E: Env>(
 }
 
 /// Checks that a topic exists and that the client may read it.
-pub(super) fn check_readable<E: Env>(
-    broker: &Broker<E>,
+pub(super) fn check_readable(
+    broker: &Broker,
     context: &RequestContext,
     id: TopicId,
 ) -> Result<(), ErrorCode> {

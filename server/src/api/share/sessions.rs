@@ -7,13 +7,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use millrace_engine::codec::Str;
-use millrace_engine::group::partition_for;
-use millrace_engine::io::Env;
+use millrace_coordinators::group::partition_for;
+use millrace_coordinators::share::partition::Holder;
 use millrace_engine::shard::log_state::Audience;
-use millrace_engine::share::partition::Holder;
 use millrace_engine::subscriptions::SubscriberId;
-use millrace_engine::types::{Nanos, ShardId, TopicId, TopicPartition};
+use millrace_formats::codec::Str;
+use millrace_formats::types::{Nanos, ShardId, TopicId, TopicPartition};
+use millrace_io::event::race;
 
 use super::downloads::DownloadTurns;
 use super::gate::Gate;
@@ -24,7 +24,6 @@ use crate::api::authorization::{Operation, Resource};
 use crate::api::epoch_groups::{SHARE, check_rules, is_share_member_id};
 use crate::api::other_shards::{on_shard, tell_shard};
 use crate::api::{Broker, Peer, RequestContext};
-use crate::event::race;
 use crate::protocol::ErrorCode;
 
 pub(in crate::api) const OPENING_EPOCH: i32 = 0;
@@ -67,7 +66,7 @@ impl Member {
     }
 
     /// Wakes the fetch that waits, on any shard, and lets `next` wait instead. Returns false if there was none.
-    pub(super) fn wake<E: Env>(&self, broker: &Broker<E>, next: Option<SubscriberId>) -> bool {
+    pub(super) fn wake(&self, broker: &Broker, next: Option<SubscriberId>) -> bool {
         let waiting = self.waiting.swap(next.map_or(0, |id| id.0), Ordering::SeqCst);
         if waiting != 0 {
             broker.client.wake_subscriber(SubscriberId(waiting));
@@ -76,9 +75,9 @@ impl Member {
     }
 
     /// Waits until the member is woken, or until the time that `end` returns, if any.
-    pub(super) async fn wait<E: Env>(
+    pub(super) async fn wait(
         &self,
-        broker: &Broker<E>,
+        broker: &Broker,
         fetch: u64,
         end: impl FnOnce() -> Option<Nanos>,
     ) {
@@ -114,7 +113,7 @@ struct Session {
 
 impl Session {
     /// Adds the shards of the present partitions. A running fetch follows partitions that move, without changing the route.
-    fn note_shards<E: Env>(&mut self, broker: &Broker<E>) {
+    fn note_shards(&mut self, broker: &Broker) {
         self.shards.extend(self.partitions.iter().map(|id| broker.client.owner(*id)));
     }
 }
@@ -162,8 +161,8 @@ impl SessionView {
 
 impl SessionKey {
     /// Checks that the client may use this session.
-    pub fn checked<E: Env>(
-        broker: &Broker<E>,
+    pub fn checked(
+        broker: &Broker,
         context: &RequestContext,
         group: Option<&Str>,
         member_id: Option<&Str>,
@@ -182,15 +181,15 @@ impl SessionKey {
         Ok(Self { member_id: member_id.into(), group: group.into() })
     }
 
-    pub(super) fn shard<E: Env>(&self, broker: &Broker<E>) -> ShardId {
+    pub(super) fn shard(&self, broker: &Broker) -> ShardId {
         ShardId::try_from(partition_for(&self.member_id, broker.client.shards().into()))
             .unwrap_or(0)
     }
 }
 
 /// Opens or continues a session. With [`CLOSING_EPOCH`], it stays open until [`close`].
-pub(in crate::api) async fn advance<E: Env>(
-    broker: &Rc<Broker<E>>,
+pub(in crate::api) async fn advance(
+    broker: &Rc<Broker>,
     context: &RequestContext,
     key: SessionKey,
     change: SessionChange,
@@ -210,7 +209,7 @@ pub(in crate::api) async fn advance<E: Env>(
 }
 
 /// As in Kafka, a member that replaces its session keeps its records.
-fn open<E: Env>(broker: &Rc<Broker<E>>, key: &SessionKey, connection: u64) -> Result<(), ApiError> {
+fn open(broker: &Rc<Broker>, key: &SessionKey, connection: u64) -> Result<(), ApiError> {
     let mut sessions = broker.share.sessions.all.borrow_mut();
     let (holder, shards) = if let Some(mut replaced) = sessions.remove(key) {
         replaced.member.is_gone.store(true, Ordering::SeqCst);
@@ -259,7 +258,7 @@ fn open<E: Env>(broker: &Rc<Broker<E>>, key: &SessionKey, connection: u64) -> Re
 }
 
 /// Ends the sessions that were abandoned on a connection that stays open. Their locks have expired by then.
-async fn end_idle<E: Env>(broker: Rc<Broker<E>>) {
+async fn end_idle(broker: Rc<Broker>) {
     let (env, sessions) = (broker.client.env(), &broker.share.sessions);
     let interval_ms = hosted::IDLE_MS + broker.config.share.delivery.lock_ms.max;
     loop {
@@ -273,8 +272,8 @@ async fn end_idle<E: Env>(broker: Rc<Broker<E>>) {
     }
 }
 
-fn apply<E: Env>(
-    broker: &Rc<Broker<E>>,
+fn apply(
+    broker: &Rc<Broker>,
     key: &SessionKey,
     change: SessionChange,
 ) -> Result<SessionView, ApiError> {
@@ -327,8 +326,8 @@ fn apply<E: Env>(
 }
 
 /// Makes the next fetch list these partitions, so that the client sees the end of their errors.
-pub(in crate::api) fn note_errors<E: Env>(
-    broker: &Rc<Broker<E>>,
+pub(in crate::api) fn note_errors(
+    broker: &Rc<Broker>,
     member: &Member,
     failed: Vec<TopicPartition>,
 ) {
@@ -344,13 +343,13 @@ pub(in crate::api) fn note_errors<E: Env>(
 }
 
 /// Ends a session, unless it has been replaced, and releases its records.
-pub(in crate::api) fn close<E: Env>(broker: &Rc<Broker<E>>, member: Arc<Member>) {
+pub(in crate::api) fn close(broker: &Rc<Broker>, member: Arc<Member>) {
     tell_shard(broker, member.key.shard(broker), move |broker| {
         remove_where(broker, &|session| Arc::ptr_eq(&session.member, &member));
     });
 }
 
-impl<E: Env> Broker<E> {
+impl Broker {
     /// Ends the share sessions that a connection has opened.
     pub(crate) fn close_share_sessions(self: &Rc<Self>, peer: &Peer) {
         let Some(&(connection, ref shards)) = peer.share_connection.get() else { return };
@@ -362,7 +361,7 @@ impl<E: Env> Broker<E> {
     }
 }
 
-fn remove_where<E: Env>(broker: &Rc<Broker<E>>, is_ended: &dyn Fn(&Session) -> bool) {
+fn remove_where(broker: &Rc<Broker>, is_ended: &dyn Fn(&Session) -> bool) {
     let ended: Vec<_> = broker
         .share
         .sessions

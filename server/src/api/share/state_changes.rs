@@ -3,14 +3,13 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use millrace_engine::group::share::call::{
+use millrace_base::typed_call::TypedCall;
+use millrace_coordinators::group::share::call::{
     JoinPoints, Lease, SharePartitionsCall, ShareReportCall, StartOffsets, StateChange,
 };
-use millrace_engine::group::{GroupCall, GroupError};
-use millrace_engine::io::Env;
-use millrace_engine::share::state::{ShareKey, StateSummary, StateUpdate, UNSET_START};
-use millrace_engine::typed_call::TypedCall;
-use millrace_engine::types::{Offset, TopicId, TopicPartition};
+use millrace_coordinators::group::{GroupCall, GroupError};
+use millrace_coordinators::share::state::{ShareKey, StateSummary, StateUpdate, UNSET_START};
+use millrace_formats::types::{Offset, TopicId, TopicPartition};
 
 use super::concurrent::{Results, detached, for_each};
 use super::{log_ends, notices, state_store};
@@ -31,8 +30,8 @@ pub(in crate::api) struct ChangeResults {
 }
 
 /// Asks the coordinator of a group for a change, and executes it.
-pub(in crate::api) async fn request<E: Env, C>(
-    broker: &Rc<Broker<E>>,
+pub(in crate::api) async fn request<C>(
+    broker: &Rc<Broker>,
     group_id: &str,
     call: C,
 ) -> Result<ChangeResults, ApiError>
@@ -53,8 +52,8 @@ where
 }
 
 /// Fails if the group coordinator has not stored the results. It hands out the unfinished parts again.
-pub(in crate::api) async fn execute<E: Env>(
-    broker: &Rc<Broker<E>>,
+pub(in crate::api) async fn execute(
+    broker: &Rc<Broker>,
     group: &Arc<str>,
     change: StateChange,
 ) -> Result<ChangeResults, ApiError> {
@@ -105,12 +104,7 @@ pub(in crate::api) async fn execute<E: Env>(
 }
 
 /// The start offsets of the partitions whose leaders answer now. It leaves at least half of the lease's time to store them.
-async fn resolve<E: Env>(
-    broker: &Broker<E>,
-    group: &str,
-    points: &JoinPoints,
-    lease: Lease,
-) -> StartOffsets {
+async fn resolve(broker: &Broker, group: &str, points: &JoinPoints, lease: Lease) -> StartOffsets {
     let now = broker.client.env().now();
     let deadline = now.plus_ms(log_ends::WAIT_MS.min(lease.deadline.ms_since(now) / 2));
     let ends = log_ends::find_at_join(broker, points, deadline).await;
@@ -129,8 +123,8 @@ fn successes<K: Copy>(results: &Results<K, ()>) -> Vec<K> {
 }
 
 /// Creates the state of a partition, and keeps any progress that it has.
-async fn initialize<E: Env>(
-    broker: &Broker<E>,
+async fn initialize(
+    broker: &Broker,
     key: &ShareKey,
     lease: Lease,
     start: Offset,
@@ -146,8 +140,8 @@ async fn initialize<E: Env>(
 }
 
 /// Replaces the state of a partition.
-async fn reset<E: Env>(
-    broker: &Broker<E>,
+async fn reset(
+    broker: &Broker,
     key: &ShareKey,
     lease: Lease,
     start: Offset,
@@ -164,8 +158,8 @@ async fn reset<E: Env>(
 }
 
 /// Also stores the leader epoch of the start offset, so that the first fetch notices if an unclean election has replaced records before it.
-async fn store_start<E: Env>(
-    broker: &Broker<E>,
+async fn store_start(
+    broker: &Broker,
     key: &ShareKey,
     state_epoch: i32,
     start_offset: Offset,
@@ -188,7 +182,7 @@ async fn store_start<E: Env>(
 
 /// Starts partitions whose state has vanished at the beginning of their logs, the only offset that is known to skip nothing. Leaders
 /// deliver nothing without state. It asks for one partition at a time, because all groups do this together after a restart.
-pub(in crate::api) async fn replace_lost<E: Env>(broker: Rc<Broker<E>>, group: Arc<str>) {
+pub(in crate::api) async fn replace_lost(broker: Rc<Broker>, group: Arc<str>) {
     let initialized = async || {
         let call = SharePartitionsCall { group_id: group.to_string() };
         fanout::call_group(&broker.client, &group, call).await.unwrap_or_default()

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use millrace_engine::io::Env;
-use millrace_engine::io::join_all::join_all;
+use millrace_coordinators::share::coordinator::record::GROUP_ID_BYTES_MAX;
+use millrace_coordinators::share::coordinator::{
+    StateCall, StateError, StateOperation, StateReply,
+};
+use millrace_coordinators::share::state::{DeliveryState, ShareKey, StateBatch};
 use millrace_engine::shard::call::CallShare;
-use millrace_engine::share::coordinator::record::GROUP_ID_BYTES_MAX;
-use millrace_engine::share::coordinator::{StateCall, StateError, StateOperation, StateReply};
-use millrace_engine::share::state::{DeliveryState, ShareKey, StateBatch};
-use millrace_engine::types::{TopicId, TopicPartition};
+use millrace_formats::types::{TopicId, TopicPartition};
+use millrace_io::join_all::join_all;
 
 use crate::api::api_error::ApiError;
 use crate::api::authorization::{Operation, Resource};
@@ -142,8 +143,8 @@ state_layouts! {
 }
 
 /// Answers a request of another broker.
-pub(in crate::api) async fn handle<E: Env, R: StateRequest>(
-    broker: &Broker<E>,
+pub(in crate::api) async fn handle<R: StateRequest>(
+    broker: &Broker,
     context: &RequestContext,
     request: R,
 ) -> R::Response {
@@ -167,7 +168,7 @@ pub(in crate::api) async fn handle<E: Env, R: StateRequest>(
             }
             let log =
                 share_state_partition(&broker.client, &key).ok_or(ErrorCode::NotCoordinator)?;
-            call_local::<E, R>(broker, log, key, asked).await
+            call_local::<R>(broker, log, key, asked).await
         }
     });
     let (mut calls, mut results) = (calls.peekable(), Vec::new());
@@ -178,8 +179,8 @@ pub(in crate::api) async fn handle<E: Env, R: StateRequest>(
 }
 
 /// Calls the coordinator on this broker whose log is `log`.
-pub(super) async fn call_local<E: Env, R: StateRequest>(
-    broker: &Broker<E>,
+pub(super) async fn call_local<R: StateRequest>(
+    broker: &Broker,
     log: TopicPartition,
     key: ShareKey,
     partition: &R::Partition,

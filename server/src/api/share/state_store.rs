@@ -6,17 +6,18 @@
 
 use std::cell::Cell;
 
-use millrace_engine::group::partition_for;
-use millrace_engine::io::Env;
-use millrace_engine::metadata::controller::topic_name::SHARE_GROUP_STATE;
-use millrace_engine::share::state::{ShareKey, StateBatch, StateSummary, StateUpdate, StoredState};
-use millrace_engine::types::{LeaderEpoch, Nanos, Offset};
+use millrace_coordinators::group::partition_for;
+use millrace_coordinators::share::state::{
+    ShareKey, StateBatch, StateSummary, StateUpdate, StoredState,
+};
+use millrace_formats::types::{LeaderEpoch, Nanos, Offset};
+use millrace_io::event::race;
+use millrace_metadata::controller::topic_name::SHARE_GROUP_STATE;
 
 use super::state_requests::{StateRequest, call_local, from_wire, to_wire};
 use crate::api::leader::while_leader;
 use crate::api::{Broker, auto_create};
 use crate::cluster::request_queue::RequestQueues;
-use crate::event::race;
 use crate::fanout::share_state_partition;
 use crate::limits::{
     SHARE_STATE_BROKER_CONNECTIONS, SHARE_STATE_CONNECTIONS, SHARE_STATE_RETRY_MS,
@@ -45,8 +46,8 @@ pub(in crate::api) struct StateRequests {
 }
 
 /// Creates the state, or replaces it unless it has a later state epoch.
-pub(in crate::api) async fn initialize<E: Env>(
-    broker: &Broker<E>,
+pub(in crate::api) async fn initialize(
+    broker: &Broker,
     key: &ShareKey,
     state_epoch: i32,
     start_offset: Offset,
@@ -57,8 +58,8 @@ pub(in crate::api) async fn initialize<E: Env>(
 }
 
 /// Returns the state, and fences earlier leaders. `INVALID_REQUEST` means that there is none.
-pub(in crate::api) async fn read<E: Env>(
-    broker: &Broker<E>,
+pub(in crate::api) async fn read(
+    broker: &Broker,
     key: &ShareKey,
     leader_epoch: LeaderEpoch,
 ) -> Result<StoredState, ErrorCode> {
@@ -81,8 +82,8 @@ pub(in crate::api) async fn read<E: Env>(
 }
 
 /// Adds to the state, and returns when that is committed.
-pub(in crate::api) async fn write<E: Env>(
-    broker: &Broker<E>,
+pub(in crate::api) async fn write(
+    broker: &Broker,
     key: &ShareKey,
     update: StateUpdate,
 ) -> Result<(), ErrorCode> {
@@ -100,17 +101,14 @@ pub(in crate::api) async fn write<E: Env>(
 }
 
 /// Removes the state, if there is one.
-pub(in crate::api) async fn delete<E: Env>(
-    broker: &Broker<E>,
-    key: &ShareKey,
-) -> Result<(), ErrorCode> {
+pub(in crate::api) async fn delete(broker: &Broker, key: &ShareKey) -> Result<(), ErrorCode> {
     let asked = DeleteShareGroupStateRequestPartition { partition: key.partition.partition };
     call(broker, &broker.share.state.deletions, key, &asked).await.map(drop)
 }
 
 /// Returns the progress, which is the default if there is no state.
-pub(in crate::api) async fn summary<E: Env>(
-    broker: &Broker<E>,
+pub(in crate::api) async fn summary(
+    broker: &Broker,
     key: &ShareKey,
 ) -> Result<StateSummary, ErrorCode> {
     let partition = key.partition.partition;
@@ -125,14 +123,14 @@ pub(in crate::api) async fn summary<E: Env>(
 }
 
 /// The partitions of a group use one connection, so that they share requests.
-fn connection_of<E: Env>(broker: &Broker<E>, key: &ShareKey) -> usize {
+fn connection_of(broker: &Broker, key: &ShareKey) -> usize {
     let connections = SHARE_STATE_CONNECTIONS
         .min(SHARE_STATE_BROKER_CONNECTIONS.div_ceil(broker.client.shards().into()));
     partition_for(&key.group, connections as i32) as usize
 }
 
-async fn call<E: Env, R: StateRequest>(
-    broker: &Broker<E>,
+async fn call<R: StateRequest>(
+    broker: &Broker,
     queues: &RequestQueues<R>,
     key: &ShareKey,
     asked: &R::Partition,
@@ -171,8 +169,8 @@ async fn call<E: Env, R: StateRequest>(
     race(attempts, timeout).await
 }
 
-async fn attempt<E: Env, R: StateRequest>(
-    broker: &Broker<E>,
+async fn attempt<R: StateRequest>(
+    broker: &Broker,
     queues: &RequestQueues<R>,
     key: &ShareKey,
     asked: &R::Partition,
@@ -186,7 +184,7 @@ async fn attempt<E: Env, R: StateRequest>(
     let leader = broker.image().topics.partition(log).map(|partition| partition.leader);
     let leader = leader.filter(|leader| *leader >= 0).ok_or(ErrorCode::CoordinatorNotAvailable)?;
     if leader == broker.node_id() {
-        let result = call_local::<E, R>(broker, log, key.clone(), asked).await;
+        let result = call_local::<R>(broker, log, key.clone(), asked).await;
         return result.map_err(|refusal| error(refusal.code));
     }
     let answer = queues.send(&broker.client, &broker.config, leader, R::item(key, asked));
@@ -198,7 +196,7 @@ async fn attempt<E: Env, R: StateRequest>(
     }
 }
 
-async fn create_topic<E: Env>(broker: &Broker<E>) {
+async fn create_topic(broker: &Broker) {
     let (next, now) = (&broker.share.state.next_creation, broker.client.env().now());
     if now >= next.get() {
         next.set(now.plus_ms(CREATION_INTERVAL_MS));

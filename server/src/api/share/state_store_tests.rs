@@ -3,11 +3,11 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use millrace_engine::codec::Message;
-use millrace_engine::io::join_all::join_all;
+use millrace_coordinators::share::state::DeliveryState;
 use millrace_engine::shard::inventory::ListPartitions;
-use millrace_engine::share::state::DeliveryState;
-use millrace_engine::types::TopicPartition;
+use millrace_formats::codec::Message;
+use millrace_formats::types::TopicPartition;
+use millrace_io::join_all::join_all;
 
 use super::super::state_requests::StateLayout;
 use super::*;

@@ -8,12 +8,11 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use futures_lite::future::zip;
-use millrace_engine::io::Env;
-use millrace_engine::io::join_all::join_all;
-use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
+use millrace_coordinators::share::state::{ShareKey, UNSET_START};
 use millrace_engine::shard::call::{DeleteRecords, DeleteRecordsItem};
-use millrace_engine::share::state::{ShareKey, UNSET_START};
-use millrace_engine::types::TopicPartition;
+use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
+use millrace_formats::types::TopicPartition;
+use millrace_io::join_all::join_all;
 
 use super::state_store;
 use crate::api::simulated_broker::{Client, run_with_defaults};

@@ -6,13 +6,12 @@ use std::rc::Rc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
-use millrace_engine::inject_fault;
-use millrace_engine::io::Env;
+use millrace_base::inject_fault;
+use millrace_coordinators::share::config::DeliveryRules;
+use millrace_coordinators::share::partition::Holder;
 use millrace_engine::shard::call::{Isolation, ReadItem, ReadPart};
-use millrace_engine::share::config::DeliveryRules;
-use millrace_engine::share::partition::Holder;
 use millrace_engine::subscriptions::{AwaitedLog, DelayedFetch};
-use millrace_engine::types::{Nanos, Offset, ShardId, TopicPartition};
+use millrace_formats::types::{Nanos, Offset, ShardId, TopicPartition};
 
 use super::hosted::{Hosted, IDLE_MS, check_current, host, rules_of};
 use super::minimum::Minimum;
@@ -65,7 +64,7 @@ impl Place {
     }
 
     /// Ends the place. Returns false if no fetch waits for it.
-    fn wake<E: Env>(&self, broker: &Broker<E>, cause: Option<TopicPartition>) -> bool {
+    fn wake(&self, broker: &Broker, cause: Option<TopicPartition>) -> bool {
         let index = cause.and_then(|id| self.partitions.binary_search(&id).ok()).unwrap_or(0);
         let minimum = self.minimum();
         let is_first = self
@@ -79,12 +78,7 @@ impl Place {
     }
 
     /// Whether nothing has happened to these partitions since the member began to wait for them.
-    fn is_quiet<E: Env>(
-        &self,
-        broker: &Broker<E>,
-        visit: &Visit<'_>,
-        partitions: &Partitions,
-    ) -> bool {
+    fn is_quiet(&self, broker: &Broker, visit: &Visit<'_>, partitions: &Partitions) -> bool {
         self.cause().is_none()
             && Arc::ptr_eq(&self.member, visit.member)
             && (Arc::ptr_eq(&self.partitions, partitions) || self.partitions == *partitions)
@@ -118,9 +112,9 @@ pub(in crate::api) struct Places {
 
 impl Places {
     /// Keeps the places that are still quiet.
-    pub(super) fn refresh<E: Env>(
+    pub(super) fn refresh(
         &mut self,
-        broker: &Broker<E>,
+        broker: &Broker,
         (member, bytes_min): (&Arc<Member>, usize),
         shards: &[(ShardId, Partitions)],
     ) {
@@ -144,9 +138,9 @@ impl Places {
     }
 
     /// Waits until a place is woken or the minimum is reached, and returns the partition that may have records or an error.
-    pub(super) async fn wait<E: Env>(
+    pub(super) async fn wait(
         &self,
-        broker: &Broker<E>,
+        broker: &Broker,
         (member, fetch): (&Member, u64),
         deadline: Nanos,
     ) -> Option<TopicPartition> {
@@ -233,7 +227,7 @@ pub(super) fn isolation(rules: &DeliveryRules) -> Isolation {
 }
 
 /// The size of the log from the next record on, unless only a read can tell. [`wake_next`] follows when it grows.
-pub(super) fn available_bytes<E: Env>(broker: &Rc<Broker<E>>, hosted: &Hosted) -> Option<usize> {
+pub(super) fn available_bytes(broker: &Rc<Broker>, hosted: &Hosted) -> Option<usize> {
     let Some(offset) = broker.share.waits.readable_offset(hosted) else { return Some(0) };
     let (_, start) = hosted.waiting.position.get().filter(|(known, _)| *known == offset)?;
     let isolation = hosted.with(|records| isolation(&records.rules))?;
@@ -250,7 +244,7 @@ pub(super) fn available_bytes<E: Env>(broker: &Rc<Broker<E>>, hosted: &Hosted) -
 }
 
 /// Wakes the oldest fetch for which there may be enough records.
-pub(super) fn wake_next<E: Env>(broker: &Rc<Broker<E>>, hosted: &Hosted) {
+pub(super) fn wake_next(broker: &Rc<Broker>, hosted: &Hosted) {
     let WaitingFetches { queue, turn_end, counts_bytes, .. } = &hosted.waiting;
     let (id, mut bytes) = (hosted.key.partition, None);
     if counts_bytes.take() {
@@ -279,22 +273,22 @@ pub(super) fn wake_next<E: Env>(broker: &Rc<Broker<E>>, hosted: &Hosted) {
     }
 }
 
-pub(super) fn wake_all<E: Env>(broker: &Broker<E>, hosted: &Hosted) {
+pub(super) fn wake_all(broker: &Broker, hosted: &Hosted) {
     for place in hosted.waiting.queue.take().iter().filter_map(Weak::upgrade) {
         place.wake(broker, Some(hosted.key.partition));
     }
 }
 
 /// Takes a member out of the queues of this shard.
-pub(super) fn forget<E: Env>(broker: &Broker<E>, holder: Holder) {
+pub(super) fn forget(broker: &Broker, holder: Holder) {
     if let Some(place) = broker.share.waits.by_member.borrow_mut().remove(&holder) {
         place.wake(broker, None);
     }
 }
 
 /// Notes that a log ends after `last`, the result of reading `item`, until it grows or loses its leader.
-pub(super) fn watch_log<E: Env>(
-    broker: &Rc<Broker<E>>,
+pub(super) fn watch_log(
+    broker: &Rc<Broker>,
     item: &ReadItem,
     last: &ReadPart,
     isolation: Isolation,
@@ -323,8 +317,8 @@ pub(super) fn watch_log<E: Env>(
 }
 
 /// The place of a member on this shard, if it is still quiet and has no records. Otherwise the member loses it.
-pub(super) fn quiet_place<E: Env>(
-    broker: &Broker<E>,
+pub(super) fn quiet_place(
+    broker: &Broker,
     visit: &Visit<'_>,
     partitions: &Partitions,
 ) -> Option<Arc<Place>> {
@@ -337,8 +331,8 @@ pub(super) fn quiet_place<E: Env>(
 }
 
 /// Gives a member a place in the queues of these partitions, unless one of them may have uncounted records or an error for it.
-pub(super) fn enqueue<E: Env>(
-    broker: &Rc<Broker<E>>,
+pub(super) fn enqueue(
+    broker: &Rc<Broker>,
     visit: &Visit<'_>,
     partitions: &Partitions,
 ) -> Option<Arc<Place>> {

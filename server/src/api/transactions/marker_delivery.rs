@@ -5,17 +5,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use millrace_engine::coordinator::{Markers, NamedPartition, SendError};
-use millrace_engine::io::Env;
-use millrace_engine::io::join_all::join_all;
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::types::{NodeId, ProducerId};
+use millrace_coordinators::coordinator::{Markers, NamedPartition, SendError};
+use millrace_formats::types::{NodeId, ProducerId};
+use millrace_io::event::race;
+use millrace_io::join_all::join_all;
+use millrace_metadata::MetadataImage;
 
 use super::marker_request::{TimedMarker, TimedMarkersRequest};
 use super::{by_topic, markers};
 use crate::api::Broker;
 use crate::cluster::request_queue::BatchedRequest;
-use crate::event::race;
 use crate::limits::MARKER_LEADER_CHECK_INTERVAL_MS;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::write_txn_markers::{
@@ -24,7 +23,7 @@ use crate::protocol::messages::write_txn_markers::{
 use crate::protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
 /// Delivers markers until the shard stops.
-pub async fn deliver_markers<E: Env>(broker: Rc<Broker<E>>) {
+pub async fn deliver_markers(broker: Rc<Broker>) {
     loop {
         for (id, markers) in broker.client.next_markers().await {
             let task = Rc::clone(&broker);
@@ -39,7 +38,7 @@ pub async fn deliver_markers<E: Env>(broker: Rc<Broker<E>>) {
 }
 
 /// Returns the partitions that still need their marker.
-pub(super) async fn attempt<E: Env>(broker: &Broker<E>, markers: &Markers) -> Vec<NamedPartition> {
+pub(super) async fn attempt(broker: &Broker, markers: &Markers) -> Vec<NamedPartition> {
     let image = broker.image();
     let mut by_leader = BTreeMap::<NodeId, Vec<NamedPartition>>::new();
     for partition in &markers.partitions {
@@ -109,11 +108,7 @@ fn is_final(
 }
 
 /// Returns an error code for each partition, or `None` if the broker has not answered.
-async fn send<E: Env>(
-    broker: &Broker<E>,
-    node: NodeId,
-    markers: &Markers,
-) -> Option<Vec<ErrorCode>> {
+async fn send(broker: &Broker, node: NodeId, markers: &Markers) -> Option<Vec<ErrorCode>> {
     let topic = |name, partition_indexes| WriteTxnMarkersRequestTopic { name, partition_indexes };
     let item = TimedMarker {
         producer_id: markers.producer.id,
@@ -141,11 +136,7 @@ async fn send<E: Env>(
 
 /// Completes when `node` has lost one of the partitions. A broker without power neither answers nor closes its connections, and the
 /// transaction should not wait for `request.timeout.ms`.
-async fn leader_changed<E: Env, T>(
-    broker: &Broker<E>,
-    node: NodeId,
-    markers: &Markers,
-) -> Option<T> {
+async fn leader_changed<T>(broker: &Broker, node: NodeId, markers: &Markers) -> Option<T> {
     let env = broker.client.env();
     loop {
         env.sleep_until(env.now().plus_ms(MARKER_LEADER_CHECK_INTERVAL_MS)).await;

@@ -1,6 +1,6 @@
 //! WriteTxnMarkers as brokers exchange it: Kafka's request, with the time of each decision in a tag that Kafka skips.
 
-use millrace_engine::message;
+use millrace_formats::message;
 
 use crate::protocol::ApiKey;
 use crate::protocol::messages::write_txn_markers::WriteTxnMarkersRequestTopic;

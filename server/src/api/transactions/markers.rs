@@ -2,12 +2,11 @@
 
 use std::future::Future;
 
-use millrace_engine::coordinator::{Markers, NamedPartition};
-use millrace_engine::io::Env;
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::record::control::end_transaction_batch;
+use millrace_coordinators::coordinator::{Markers, NamedPartition};
 use millrace_engine::shard::call::{Acks, Append, AppendItem, AppendOrigin};
-use millrace_engine::types::{NodeId, TopicPartition};
+use millrace_formats::record::control::end_transaction_batch;
+use millrace_formats::types::{NodeId, TopicPartition};
+use millrace_metadata::MetadataImage;
 
 use crate::api::Broker;
 use crate::error_mapping::ToErrorCode;
@@ -16,10 +15,7 @@ use crate::protocol::ErrorCode;
 
 /// Sends the markers to their shards. The future returns an error code for each partition, in order, once the markers are on the disks of
 /// all in-sync replicas.
-pub fn write<E: Env>(
-    broker: &Broker<E>,
-    markers: &Markers,
-) -> impl Future<Output = Vec<ErrorCode>> + use<E> {
+pub fn write(broker: &Broker, markers: &Markers) -> impl Future<Output = Vec<ErrorCode>> + use<> {
     let Markers { producer, end, transaction_version, decided_ms, ref partitions } = *markers;
     let timestamp = decided_ms.unwrap_or_else(|| broker.client.env().wall_ms());
     let batch = end_transaction_batch(producer.id, producer.epoch, timestamp, end);

@@ -10,8 +10,8 @@ pub(super) mod markers;
 mod tests;
 pub(super) mod verification;
 
-use millrace_engine::codec::Str;
-use millrace_engine::coordinator::NamedPartition;
+use millrace_coordinators::coordinator::NamedPartition;
+use millrace_formats::codec::Str;
 
 use crate::cluster::request_queue::RequestQueues;
 use crate::protocol::messages::AddPartitionsToTxnRequest;

@@ -6,11 +6,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use millrace_engine::coordinator::{NamedPartition, ProducerIdAndEpoch};
-use millrace_engine::io::Env;
+use millrace_coordinators::coordinator::{NamedPartition, ProducerIdAndEpoch};
 use millrace_engine::partition::producers::TransactionalWrite;
 use millrace_engine::shard::call::BeginVerification;
-use millrace_engine::types::{TopicPartition, Verification};
+use millrace_formats::types::{TopicPartition, Verification};
 
 use super::by_topic;
 use crate::api::Broker;
@@ -74,8 +73,8 @@ impl Transaction {
 
 /// Verifies writes to partitions that this broker leads, given the first sequence of each. Returns what each write has to present to its
 /// partition, in order. `NETWORK_EXCEPTION` means that the coordinator has not answered.
-pub async fn verify<E: Env>(
-    broker: &Broker<E>,
+pub async fn verify(
+    broker: &Broker,
     transaction: &Transaction,
     writes: &[(TopicPartition, i32)],
 ) -> Vec<Result<Verification, ErrorCode>> {
@@ -96,8 +95,8 @@ pub async fn verify<E: Env>(
     }
 }
 
-async fn attempt<E: Env>(
-    broker: &Broker<E>,
+async fn attempt(
+    broker: &Broker,
     transaction: &Transaction,
     writes: &[(TopicPartition, i32)],
 ) -> Vec<Result<Verification, ErrorCode>> {
@@ -141,8 +140,8 @@ async fn attempt<E: Env>(
 }
 
 /// Returns an error code for each partition, or one for all.
-async fn ask_coordinator<E: Env>(
-    broker: &Broker<E>,
+async fn ask_coordinator(
+    broker: &Broker,
     transaction: &Transaction,
     partitions: &[NamedPartition],
 ) -> Result<Vec<ErrorCode>, ErrorCode> {

@@ -2,17 +2,16 @@
 
 use std::sync::Arc;
 
-use millrace_engine::io::Env;
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::broker_config::BrokerOverrides;
-use millrace_engine::types::{Offset, Uuid};
+use millrace_config::dynamic::ServerProperties;
+use millrace_formats::types::{Offset, Uuid};
+use millrace_io::event::race;
+use millrace_metadata::MetadataImage;
+use millrace_metadata::broker_config::BrokerOverrides;
 
 use super::{Member, Retry};
 use crate::cluster::connection::NodeErrorCause;
 use crate::cluster::full_disk::is_needed_for_uploads;
 use crate::cluster::polling::next_poll;
-use crate::config::dynamic::ServerProperties;
-use crate::event::race;
 use crate::limits::{
     HEARTBEAT_CHECK_INTERVAL_MS, REGISTRATION_RETRY_MS, STARTING_HEARTBEAT_INTERVAL_MS,
 };
@@ -38,7 +37,7 @@ pub(super) struct Status {
     has_recorded_epoch: bool,
 }
 
-impl<E: Env> Member<E> {
+impl Member {
     pub(super) fn status(&self) -> Status {
         let image = self.client.image();
         let mut brokers = image.cluster.brokers.values();

@@ -1,17 +1,16 @@
 //! Reports the log directories of replicas to the controllers, and withdraws the replicas on disks that hang.
 
-use millrace_engine::io::Env;
-use millrace_engine::metadata::controller::call::AssignLogDir;
-use millrace_engine::metadata::dir_assignments::Replicas;
 use millrace_engine::rpc::CONTROLLER_SHARD;
 use millrace_engine::shard::call::{GetLogDirAssignments, WithdrawReplicas};
+use millrace_metadata::controller::call::AssignLogDir;
+use millrace_metadata::dir_assignments::Replicas;
 
 use super::{LOG_DIRS_VERSION, Member};
 use crate::cluster::log_dir_assignments;
 use crate::cluster::polling::next_poll;
 use crate::limits::HEARTBEAT_CHECK_INTERVAL_MS;
 
-impl<E: Env> Member<E> {
+impl Member {
     /// Looks at the progress of all shards' writes.
     pub(super) fn observe_disks(&self) {
         let (log_dirs, writes) = (self.client.log_dirs(), &self.client.signals().write_progress);

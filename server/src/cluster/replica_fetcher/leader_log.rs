@@ -5,10 +5,9 @@
 
 use std::sync::Arc;
 
-use millrace_engine::codec::Str;
-use millrace_engine::io::Env;
 use millrace_engine::shard::call::{Fetched, ReplicaPosition};
-use millrace_engine::types::{Offset, TopicPartition};
+use millrace_formats::codec::Str;
+use millrace_formats::types::{Offset, TopicPartition};
 use millrace_tiering::catalog::RemoteSegment;
 
 use super::Fetcher;
@@ -33,18 +32,18 @@ const EARLIEST_PENDING_UPLOAD: i64 = -6;
 const NO_STORE: &str = "tiered storage does not run on this broker";
 
 /// The leader's log of one partition.
-struct LeaderLog<'a, E: Env> {
-    fetcher: &'a Fetcher<E>,
+struct LeaderLog<'a> {
+    fetcher: &'a Fetcher,
     /// Another connection, because a fetch may be waiting on the first one.
-    connection: NodeConnection<E>,
+    connection: NodeConnection,
     topic: Arc<str>,
     id: TopicPartition,
     position: ReplicaPosition,
 }
 
 /// Returns how the follower has to change its log, after a fetch at `position` has failed with `error`.
-pub(super) async fn find_change<E: Env>(
-    fetcher: &Fetcher<E>,
+pub(super) async fn find_change(
+    fetcher: &Fetcher,
     id: TopicPartition,
     position: ReplicaPosition,
     error: ErrorCode,
@@ -65,7 +64,7 @@ pub(super) async fn find_change<E: Env>(
     Ok(Fetched::OutOfRange { log_start_offset, log_end_offset: log.find_offset(LATEST).await? })
 }
 
-impl<E: Env> LeaderLog<'_, E> {
+impl LeaderLog<'_> {
     /// The start of the leader's local log. An empty follower may skip all that is uploaded, if the leader knows that (KIP-1023).
     async fn first_to_copy(&self) -> Result<Offset, String> {
         let local_start = self.find_offset(EARLIEST_LOCAL).await?;

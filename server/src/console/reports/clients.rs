@@ -6,7 +6,7 @@ use millrace_console::report::{
     Answer, Client, Denial, DenyingAcl, ErrorCount, Query, SlowRequest, Stage, Throttle,
     TopicClient,
 };
-use millrace_engine::metadata::acl;
+use millrace_metadata::acl;
 
 use super::Part;
 use crate::api::activity::{Denied, Role, Rows, Throttled, Usage, truncated};

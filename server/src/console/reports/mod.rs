@@ -7,18 +7,17 @@ mod topology;
 use std::sync::Arc;
 
 use millrace_console::report::{Answer, Client, OpenTransaction, Query, Unread, UnreadOffsets};
-use millrace_engine::io::Env;
-use millrace_engine::metadata::MetadataImage;
 use millrace_engine::shard::call::GetProducers;
-use millrace_engine::types::{Clock, Nanos, TimestampMs, TopicPartition};
-
+use millrace_formats::types::{Clock, Nanos, TimestampMs, TopicPartition};
+use millrace_io::Env;
+use millrace_metadata::MetadataImage;
 use periodic::ShardState;
 pub(super) use topology::topology;
 
-use crate::admin::AdminState;
-use crate::admin::queue::{UnreadRecords, describe_unread, list_partitions};
 use crate::api::Broker;
 use crate::api::activity::Rows;
+use crate::http::AdminState;
+use crate::http::queue::{UnreadRecords, describe_unread, list_partitions};
 
 const PAUSE_NS: u64 = 100_000;
 const UNREAD_SLICE_ITEMS: usize = 1_024;
@@ -44,7 +43,7 @@ impl Part {
 }
 
 /// Copies what the shard of `broker` knows.
-pub(super) async fn of_shard<E: Env>(broker: &Broker<E>, query: &Query) -> Part {
+pub(super) async fn of_shard(broker: &Broker, query: &Query) -> Part {
     let env = broker.client.env();
     let now = env.now();
     let mut part = Part {
@@ -74,11 +73,11 @@ pub(super) async fn of_shard<E: Env>(broker: &Broker<E>, query: &Query) -> Part 
 }
 
 /// Lets the shard serve its connections.
-async fn pause(env: &impl Env) {
+async fn pause(env: &Env) {
     env.sleep_until(Nanos(env.now().0 + PAUSE_NS)).await;
 }
 
-async fn visit_clients<E: Env>(broker: &Broker<E>, visit: &mut dyn FnMut(&Arc<Client>, &Rows)) {
+async fn visit_clients(broker: &Broker, visit: &mut dyn FnMut(&Arc<Client>, &Rows)) {
     let (env, mut after) = (broker.client.env(), None::<Arc<Client>>);
     while let Some(last) = broker.activity.visit_slice(after.as_deref(), env.now(), visit) {
         after = Some(last);
@@ -86,7 +85,7 @@ async fn visit_clients<E: Env>(broker: &Broker<E>, visit: &mut dyn FnMut(&Arc<Cl
     }
 }
 
-async fn add_unread<E: Env>(broker: &Broker<E>, offsets: &[UnreadOffsets], part: &mut Part) {
+async fn add_unread(broker: &Broker, offsets: &[UnreadOffsets], part: &mut Part) {
     let client = &broker.client;
     for (number, slice) in offsets.chunks(UNREAD_SLICE_ITEMS).enumerate() {
         if number > 0 {
@@ -106,7 +105,7 @@ async fn add_unread<E: Env>(broker: &Broker<E>, offsets: &[UnreadOffsets], part:
     }
 }
 
-async fn add_transactions<E: Env>(broker: &Broker<E>, part: &mut Part) {
+async fn add_transactions(broker: &Broker, part: &mut Part) {
     let client = &broker.client;
     for stats in list_partitions(broker).await.iter().flatten() {
         let Some(log) = stats.log.filter(|log| log.last_stable < log.high_watermark) else {

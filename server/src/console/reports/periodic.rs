@@ -6,22 +6,21 @@ use millrace_console::report::{
     Answer, Bucket, GroupReport, Participant, Rebalance, RemoteTier, Replica, Report, ShareOffsets,
     TopicOffsets, TopicReport,
 };
-use millrace_engine::group::call::ListCall;
-use millrace_engine::group::partition_for;
-use millrace_engine::group::stats::GroupStats;
-use millrace_engine::io::Env;
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::controller::topic_name::CONSUMER_OFFSETS;
+use millrace_coordinators::group::call::ListCall;
+use millrace_coordinators::group::partition_for;
+use millrace_coordinators::group::stats::GroupStats;
 use millrace_engine::shard::call::CoordinatorError;
 use millrace_engine::shard::inventory::PartitionStats;
-use millrace_engine::types::{Clock, NodeId, TopicId, TopicPartition};
+use millrace_formats::types::{Clock, NodeId, TopicId, TopicPartition};
+use millrace_io::event::race;
+use millrace_metadata::MetadataImage;
+use millrace_metadata::controller::topic_name::CONSUMER_OFFSETS;
 use millrace_tiering::stats::TieringStats;
 
 use super::Part;
-use crate::admin::AdminState;
-use crate::admin::queue::{Inventory, take_inventory};
 use crate::api::Broker;
-use crate::event::race;
+use crate::http::AdminState;
+use crate::http::queue::{Inventory, take_inventory};
 use crate::metrics::SentRecords;
 use crate::stages::Histogram;
 
@@ -43,7 +42,7 @@ pub(super) struct ShardState {
 }
 
 impl ShardState {
-    pub(super) async fn take<E: Env>(broker: &Broker<E>) -> Box<Self> {
+    pub(super) async fn take(broker: &Broker) -> Box<Self> {
         let is_loading_groups = is_loading_groups(broker).await;
         let inventory = take_inventory(broker, OFFSETS_MAX).await;
         let (stages, image) = (broker.stages.borrow(), broker.image());
@@ -62,7 +61,7 @@ impl ShardState {
 }
 
 /// The inventory skips coordinators that are loading. They show only by making calls wait.
-async fn is_loading_groups<E: Env>(broker: &Broker<E>) -> bool {
+async fn is_loading_groups(broker: &Broker) -> bool {
     let (client, image, env) = (&broker.client, broker.image(), broker.client.env());
     let Some(topic) = image.topics.by_name(CONSUMER_OFFSETS) else { return false };
     let ask = async {

@@ -1,12 +1,11 @@
 //! The metadata in the console's terms.
 
+use millrace_config::BrokerConfig;
 use millrace_console::report::{Broker, Partition, Topic, Topology};
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::cluster::BrokerImage;
-use millrace_engine::metadata::controller::topic_name::can_tier;
-use millrace_engine::metadata::topics::{NO_LEADER, PartitionImage};
-
-use crate::config::BrokerConfig;
+use millrace_metadata::MetadataImage;
+use millrace_metadata::cluster::BrokerImage;
+use millrace_metadata::controller::topic_name::can_tier;
+use millrace_metadata::topics::{NO_LEADER, PartitionImage};
 
 pub(in crate::console) fn topology(
     image: &MetadataImage,

@@ -4,12 +4,12 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use millrace_engine::io::sim::Sim;
+use millrace_config::{HostEnvironment, load};
+use millrace_io::sim::Sim;
 
 use super::{Client, GROUP, TOPIC, code, run_with_authorizer, with_broker};
 use crate::api::Peer;
 use crate::api::authorization::{Authorizer, Operation, Resource};
-use crate::config::{HostEnvironment, load};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages as m;
 

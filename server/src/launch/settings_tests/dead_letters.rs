@@ -3,10 +3,9 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use millrace_engine::io::Env;
-use millrace_engine::metadata::group_config::DEAD_LETTER_TOPIC;
-use millrace_engine::record::batches::RecordBatches;
-use millrace_engine::record::builder::{BatchOptions, single_record};
+use millrace_formats::record::batches::RecordBatches;
+use millrace_formats::record::builder::{BatchOptions, single_record};
+use millrace_metadata::group_config::DEAD_LETTER_TOPIC;
 
 use super::share_member::{Member, REJECT, RELEASE};
 use super::{Client, GROUP, Sim, TOPIC, batch, code, run_with_authorizer, with_broker};

@@ -1,9 +1,8 @@
 //! The settings of the log cleaner.
 
-use millrace_engine::io::Env;
-use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
 use millrace_engine::shard::call::GetStats;
 use millrace_engine::shard::cleaner::CleanerStats;
+use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
 
 use super::{Client, with_broker};
 use crate::protocol::ErrorCode;

@@ -3,8 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use millrace_engine::io::Env;
-use millrace_engine::io::sim::Sim;
+use millrace_io::sim::Sim;
 
 use super::{Client, run, with_broker};
 use crate::protocol::ErrorCode;

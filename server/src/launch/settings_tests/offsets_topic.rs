@@ -3,13 +3,12 @@
 use std::path::Path;
 use std::rc::Rc;
 
-use millrace_engine::codec::{Frame, Message, Reader};
-use millrace_engine::io::Env;
-use millrace_engine::io::sim::Sim;
-use millrace_engine::limits::BATCH_BYTES_MAX;
-use millrace_engine::metadata::controller::offsets_topic::OffsetsTopic;
+use millrace_base::limits::BATCH_BYTES_MAX;
 use millrace_engine::partition::append::produce_rules;
-use millrace_engine::topic_config::TopicConfig;
+use millrace_formats::codec::{Frame, Message, Reader};
+use millrace_io::sim::Sim;
+use millrace_metadata::controller::offsets_topic::OffsetsTopic;
+use millrace_metadata::topic_config::TopicConfig;
 
 use super::{Client, run};
 use crate::cluster::controller_channel::ControllerChannel;
@@ -34,7 +33,7 @@ impl Client {
 #[test]
 fn groups_keep_their_offsets_when_the_topic_grows() {
     // With 7 or 11 partitions in use, the group would not be in partition 0.
-    assert!([7, 11].iter().all(|n| millrace_engine::group::partition_for("simple", *n) != 0));
+    assert!([7, 11].iter().all(|n| millrace_coordinators::group::partition_for("simple", *n) != 0));
     let (sim, properties) = (Sim::new(1), "offsets.topic.num.partitions=1");
     run(&sim, properties, |client| async move {
         client.topic().await;

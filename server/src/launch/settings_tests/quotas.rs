@@ -1,10 +1,9 @@
 //! Client quotas, in simulated time.
 
 use futures_lite::future::zip;
-use millrace_engine::codec::Records;
-use millrace_engine::io::Env;
-use millrace_engine::metadata::quota_kind::QuotaKind;
-use millrace_engine::types::Nanos;
+use millrace_formats::codec::Records;
+use millrace_formats::types::Nanos;
+use millrace_metadata::quota_kind::QuotaKind;
 
 use super::wire::Wire;
 use super::{TOPIC, batch, code, m, with_broker};

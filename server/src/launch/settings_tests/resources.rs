@@ -1,7 +1,7 @@
 //! Settings of single groups, and subscriptions to client metrics.
 
-use millrace_engine::io::sim::Sim;
-use millrace_engine::metadata::group_config::GroupOverrides;
+use millrace_io::sim::Sim;
+use millrace_metadata::group_config::GroupOverrides;
 
 use super::{Client, GROUP, code, run, with_broker};
 use crate::protocol::ErrorCode;

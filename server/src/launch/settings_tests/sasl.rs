@@ -7,16 +7,15 @@ mod rotation;
 
 use std::rc::Rc;
 
-use millrace_engine::io::network::{ListenSocket, Network};
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::snapshot::{self, SnapshotId};
-use millrace_engine::types::Nanos;
+use millrace_config::cluster::NodeSecurity;
+use millrace_formats::types::Nanos;
+use millrace_metadata::MetadataImage;
+use millrace_metadata::snapshot::{self, SnapshotId};
 
 use super::wire::{ADDRESS, Wire};
 use super::*;
 use crate::api::{Peer, Principal, RequestError, dispatch};
 use crate::cluster::connection::{HostPort, NodeConnection, NodeErrorCause};
-use crate::config::cluster::NodeSecurity;
 use crate::memory_budget::MemoryBudget;
 use crate::metrics::AuthenticationResult;
 use crate::net::connection::Connection;
@@ -204,7 +203,7 @@ fn no_other_request_starts_before_the_authentication() {
         let anonymous = Client { peer, ..client.clone() };
         let allowed = || -> Vec<ApiKey> {
             let is_allowed = |&api: &ApiKey| {
-                let mut writer = millrace_engine::codec::Writer::new();
+                let mut writer = millrace_formats::codec::Writer::new();
                 let version = api.spec().max;
                 RequestHeader { api, version, correlation_id: 0, client_id: None }.put(&mut writer);
                 let frame = writer.finish().unwrap().into_bytes();
@@ -241,7 +240,7 @@ fn any_other_request_between_the_tokens_fails_the_authentication() {
         for api in ApiKey::ALL.iter().copied().filter(|api| *api != ApiKey::SaslAuthenticate) {
             for version in api.spec().min..=api.spec().max {
                 let (mut wire, mut writer) =
-                    (interrupted().await, millrace_engine::codec::Writer::framed(16));
+                    (interrupted().await, millrace_formats::codec::Writer::framed(16));
                 RequestHeader { api, version, correlation_id: 0, client_id: None }.put(&mut writer);
                 wire.send(writer.finish().unwrap().into_bytes()).await;
                 // No response may look like a success.

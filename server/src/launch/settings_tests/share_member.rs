@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use millrace_engine::types::{Offset, Uuid};
+use millrace_formats::types::{Offset, Uuid};
 
 use super::{Client, GROUP, TOPIC, code};
 use crate::protocol::ErrorCode;

@@ -1,11 +1,11 @@
 //! The settings of share groups (KIP-932) and of their coordinators.
 
-use millrace_engine::metadata::controller::topic_name::SHARE_GROUP_STATE;
+use millrace_config::{HostEnvironment, Level, load};
+use millrace_metadata::controller::topic_name::SHARE_GROUP_STATE;
 
 use super::share_member::{ACCEPT, Member, RELEASE, join};
 use super::{GROUP, TOPIC, batch, code, with_broker};
-use crate::admin::queue::take_inventory;
-use crate::config::{HostEnvironment, Level, load};
+use crate::http::queue::take_inventory;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages as m;
 

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use millrace_engine::io::sim::Sim;
-use millrace_engine::metadata::image_builder::ImageBuilder;
-use millrace_engine::metadata::record::Config;
+use millrace_io::sim::Sim;
+use millrace_metadata::image_builder::ImageBuilder;
+use millrace_metadata::record::Config;
 
 use super::share_settings::expect_adjustment;
 use super::{Client, GROUP, TOPIC, code, run_with_authorizer, with_broker};

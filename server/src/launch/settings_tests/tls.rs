@@ -1,15 +1,14 @@
 //! Listeners with TLS, and the broker's own connections as their clients.
 
-use millrace_engine::io::network::{ListenSocket, Network};
-use millrace_engine::metadata::broker_config::{BrokerOverrides, DynamicBrokerConfig};
+use millrace_config::describe::describe_broker;
+use millrace_config::dynamic::ServerProperties;
+use millrace_config::listeners::SecurityProtocol;
+use millrace_config::{BrokerConfig, Level};
+use millrace_metadata::broker_config::{BrokerOverrides, DynamicBrokerConfig};
 
 use super::wire::ADDRESS;
 use super::*;
 use crate::cluster::connection::{HostPort, NodeConnection};
-use crate::config::describe::describe_broker;
-use crate::config::dynamic::ServerProperties;
-use crate::config::listeners::SecurityProtocol;
-use crate::config::{BrokerConfig, Level};
 use crate::launch::certificates;
 use crate::net::tls::TlsListener;
 use crate::tls::test_certificates::{Authority, Issued, StoreFile};

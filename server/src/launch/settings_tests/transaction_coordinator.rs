@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use millrace_engine::codec::{Message, Str};
+use millrace_formats::codec::{Message, Str};
 
 use super::{Client, GROUP, TOPIC, code, with_broker};
 use crate::cluster::controller_channel::ControllerChannel;

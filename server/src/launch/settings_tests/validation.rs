@@ -1,6 +1,6 @@
 //! The effect of `millrace.validate.records`.
 
-use millrace_engine::record::batch::checksum;
+use millrace_formats::record::batch::checksum;
 
 use super::*;
 

@@ -6,9 +6,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use millrace_engine::codec::{Message, Reader};
-use millrace_engine::io::network::{Network, StreamSocket};
-use millrace_engine::io::sim::{SimEnv, SimStream};
+use millrace_formats::codec::{Message, Reader};
+use millrace_io::Env;
+use millrace_io::EnvStream;
+use millrace_io::network::StreamSocket;
 
 use crate::api::simulated_broker::Client;
 use crate::memory_budget::{MemoryBudget, Reservation};
@@ -56,12 +57,12 @@ impl Client {
 
 /// A connection. Its methods return `None` if the broker has closed it.
 pub(super) struct Wire {
-    pub(super) stream: SimStream,
+    pub(super) stream: EnvStream,
     received: BytesMut,
 }
 
 impl Wire {
-    pub(super) async fn connect(env: &SimEnv) -> Self {
+    pub(super) async fn connect(env: &Env) -> Self {
         Self { stream: env.connect(address()).await.unwrap(), received: BytesMut::new() }
     }
 

@@ -4,8 +4,8 @@ use std::io;
 use std::rc::{Rc, Weak};
 
 use bytes::BytesMut;
-use millrace_engine::io::Env;
-use millrace_engine::types::ShardId;
+use millrace_formats::types::ShardId;
+use millrace_io::EnvStream;
 
 use super::{Acceptor, ConnectionPermit};
 use crate::api::{Peer, tell_shard};
@@ -20,16 +20,16 @@ pub(super) struct Established {
     pub received: BytesMut,
 }
 
-impl<E: Env> Acceptor<E> {
+impl Acceptor {
     /// Serves a connection without TLS until it ends or moves.
-    pub(super) async fn run_plain(&self, stream: E::Stream, mut state: Established) {
+    pub(super) async fn run_plain(&self, stream: EnvStream, mut state: Established) {
         if let Some((to, stream)) = self.run(stream, &mut state).await {
             self.relocate(to, Ok((stream, None)), state);
         }
     }
 
     /// The same with TLS.
-    pub(super) async fn run_tls(&self, stream: TlsStream<E, E::Stream>, mut state: Established) {
+    pub(super) async fn run_tls(&self, stream: TlsStream<EnvStream>, mut state: Established) {
         if let Some((to, stream)) = self.run(stream, &mut state).await {
             self.relocate(to, stream.into_parts().map(|(stream, tls)| (stream, Some(tls))), state);
         }
@@ -38,7 +38,7 @@ impl<E: Env> Acceptor<E> {
     fn relocate(
         &self,
         to: ShardId,
-        parts: io::Result<(E::Stream, Option<TlsSession>)>,
+        parts: io::Result<(EnvStream, Option<TlsSession>)>,
         state: Established,
     ) {
         let Established { peer, permit, received } = state;

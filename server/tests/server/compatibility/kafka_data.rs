@@ -7,12 +7,12 @@ use millrace::config::dynamic::ServerProperties;
 use millrace::config::{HostEnvironment, load};
 use millrace::document::kafka_data;
 use millrace_engine::log::file_names::FileKind;
-use millrace_engine::metadata::bootstrap::SUPPORTED_FEATURES;
-use millrace_engine::metadata::broker_config::{BrokerOverrides, DynamicBrokerConfig};
-use millrace_engine::metadata::features::KRAFT_VERSION;
-use millrace_engine::metadata::record::MetadataRecord;
-use millrace_engine::metadata::support::table::{ANY_OTHER, Handling, Kind, TABLE, handling};
-use millrace_engine::topic_config;
+use millrace_metadata::bootstrap::SUPPORTED_FEATURES;
+use millrace_metadata::broker_config::{BrokerOverrides, DynamicBrokerConfig};
+use millrace_metadata::features::KRAFT_VERSION;
+use millrace_metadata::record::MetadataRecord;
+use millrace_metadata::support::table::{ANY_OTHER, Handling, Kind, TABLE, handling};
+use millrace_metadata::topic_config;
 
 fn names(kind: Kind) -> Vec<&'static str> {
     let rows = TABLE.iter().filter(|(of, _)| *of == kind).flat_map(|(_, rows)| *rows);

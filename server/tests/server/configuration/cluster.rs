@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use millrace::config::Level;
 use millrace::config::dynamic::ServerProperties;
-use millrace_engine::metadata::broker_config::BrokerOverrides;
+use millrace_metadata::broker_config::BrokerOverrides;
 
 use super::{load, notices, problems, start};
 

@@ -14,14 +14,14 @@ pub const CONSOLE: &[(&[&str], &[Test])] = &[
     (
         &["millrace.console.remote.access", "millrace.console.allowed.hosts"],
         &[(
-            "server/src/admin/console.rs",
+            "server/src/http/console.rs",
             "other_machines_need_consent_a_reachable_listener_tls_and_a_known_name",
         )],
     ),
     (
         &["millrace.console.listener.name"],
         &[(
-            "server/src/config/console.rs",
+            "server/config/src/console.rs",
             "console_is_anonymous_only_if_every_listener_is_or_the_operator_says_so",
         )],
     ),

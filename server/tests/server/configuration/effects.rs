@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use millrace::config::definitions::{self, Status};
-use millrace_engine::topic_config;
+use millrace_metadata::topic_config;
 
 use super::cluster_effects::CLUSTER;
 use super::console_effects::CONSOLE;
@@ -119,11 +119,11 @@ const BROKER: &[(&[&str], &[Test])] = &[
     ),
     (
         &["millrace.admin.remote.access"],
-        &[("server/src/config/admin.rs", "remote_access_to_metrics_needs_consent")],
+        &[("server/config/src/admin.rs", "remote_access_to_metrics_needs_consent")],
     ),
     (
         &["millrace.metrics.partitions.max"],
-        &[("server/src/admin/cluster_view_tests.rs", "cardinality_is_limited")],
+        &[("server/src/http/cluster_view_tests.rs", "cardinality_is_limited")],
     ),
     (
         &["millrace.scrub.interval.ms", "millrace.scrub.bytes.per.second"],

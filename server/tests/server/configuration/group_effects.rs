@@ -113,7 +113,7 @@ pub const GROUPS: &[(&[&str], &[Test])] = &[
         &[
             REACH_THE_ENGINE,
             (
-                "engine/src/group/tests/share/state_changes.rs",
+                "engine/coordinators/src/group/tests/share/state_changes.rs",
                 "unreported_change_is_repeated_after_the_retry_interval",
             ),
         ],

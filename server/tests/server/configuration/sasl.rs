@@ -7,7 +7,7 @@ use std::sync::Arc;
 use millrace::config::dynamic::ServerProperties;
 use millrace::sasl::client::{Login, Password};
 use millrace::sasl::scram::ScramHash;
-use millrace_engine::metadata::broker_config::{BrokerOverrides, DynamicBrokerConfig};
+use millrace_metadata::broker_config::{BrokerOverrides, DynamicBrokerConfig};
 
 use super::{load, problems, start};
 

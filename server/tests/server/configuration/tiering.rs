@@ -6,7 +6,7 @@ use millrace::config::describe::describe_broker;
 use millrace::config::dynamic::ServerProperties;
 use millrace::config::resource_limits::ResourceLimits;
 use millrace::config::{Level, document};
-use millrace_engine::metadata::broker_config::{BrokerOverrides, DynamicBrokerConfig};
+use millrace_metadata::broker_config::{BrokerOverrides, DynamicBrokerConfig};
 use millrace_tiering::settings::TieringSettings;
 
 use super::{container, load, notices, start};

@@ -73,7 +73,7 @@ pub const TIERED_TOPICS: &[(&[&str], &[Test])] = &[
         &["remote.log.delete.on.disable"],
         &[
             (
-                "engine/src/metadata/controller/tests/tiering.rs",
+                "engine/metadata/src/controller/tests/tiering.rs",
                 "both_kinds_of_controller_apply_the_rules_of_kafka",
             ),
             (PERIODIC, "turning_tiering_off_deletes_and_turning_it_on_uploads_again"),

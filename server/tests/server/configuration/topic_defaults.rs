@@ -1,7 +1,7 @@
 //! The broker settings that set the defaults of topics.
 
 use millrace::config::definitions::{self, Definition};
-use millrace_engine::topic_config;
+use millrace_metadata::topic_config;
 
 use super::start;
 

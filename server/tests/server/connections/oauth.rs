@@ -16,7 +16,7 @@ use millrace::sasl::client::Login;
 use millrace::sasl::oauth::server::TokenVerifier;
 use millrace::sasl::server::{ServerContext, Step, Verifier};
 use millrace::sasl::{Mechanism, jaas};
-use millrace_engine::metadata::access::ScramCredentials;
+use millrace_metadata::access::ScramCredentials;
 use serde_json::json;
 
 use super::provider::{

@@ -1,7 +1,7 @@
 //! Decodes the fetched batches of `__remote_log_metadata`. Clients can write to that topic, so it may contain anything.
 
-use millrace_engine::record::batch::BatchHeader;
-use millrace_engine::record::batches::RecordBatch;
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::record::batches::RecordBatch;
 
 use super::record::Change;
 

@@ -6,8 +6,8 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use futures_lite::future::yield_now;
-use millrace_engine::record::batch::BatchHeader;
-use millrace_engine::types::{LeaderEpoch, Offset, TopicPartition};
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::types::{LeaderEpoch, Offset, TopicPartition};
 
 use super::contents::{Contents, Stored};
 use super::{Catalog, batches, snapshot};

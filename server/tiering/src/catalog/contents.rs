@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use millrace_engine::types::{Offset, TopicPartition, Uuid};
+use millrace_formats::types::{Offset, TopicPartition, Uuid};
 
 use super::record::{Change, PartitionKey, UpdateRecord};
 use super::{RemoteSegment, SegmentState, Segments};

@@ -27,17 +27,17 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use millrace_engine::io::join_all::join_all;
-use millrace_engine::metadata::controller::topic_name::REMOTE_LOG_METADATA;
-use millrace_engine::types::{Nanos, TopicPartition};
-
-use crate::shared_task::SharedTask;
-use crate::{Host, TieringError};
 use consumer::Consumer;
+use millrace_formats::types::{Nanos, TopicPartition};
+use millrace_io::join_all::join_all;
+use millrace_metadata::controller::topic_name::REMOTE_LOG_METADATA;
 pub use record::{Change, deleted_values, finished_values, metadata_partition};
 pub(crate) use recovery::recover;
 pub use segment::{History, REWRITER, RemoteSegment, SegmentState};
 pub use segments::Segments;
+
+use crate::shared_task::SharedTask;
+use crate::{Host, TieringError};
 
 /// Beyond its share of the memory, the catalog first only warns, because local disks would fill up without it. It stops reading at this
 /// multiple. Uploads stop at half of that, so that retention can still delete segments.

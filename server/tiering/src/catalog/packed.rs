@@ -7,8 +7,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use millrace_engine::partition::epochs::EpochStart;
-use millrace_engine::record::varint::{put_varlong, take_varlong};
-use millrace_engine::types::{LeaderEpoch, Offset, TimestampMs, Uuid};
+use millrace_formats::record::varint::{put_varlong, take_varlong};
+use millrace_formats::types::{LeaderEpoch, Offset, TimestampMs, Uuid};
 
 use super::record::state_of;
 use super::{History, RemoteSegment};

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use millrace_engine::codec::{Message, Writer};
 use millrace_engine::partition::epochs::EpochStart;
-use millrace_engine::record::crc;
-use millrace_engine::types::{Offset, TopicPartition, Uuid};
+use millrace_formats::codec::{Message, Writer};
+use millrace_formats::record::crc;
+use millrace_formats::types::{Offset, TopicPartition, Uuid};
 
 use super::contents::{Contents, Stored};
 use super::record::{PartitionKey, SegmentRecord};

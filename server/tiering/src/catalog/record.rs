@@ -1,11 +1,11 @@
 //! The records of `__remote_log_metadata`, in Kafka's format.
 
 use bytes::Bytes;
-use millrace_client::partition::partition_for_key;
-use millrace_engine::codec::{DecodeError, Message, Reader, Str};
-use millrace_engine::message;
 use millrace_engine::partition::epochs::EpochStart;
-use millrace_engine::types::{TopicPartition, Uuid};
+use millrace_formats::codec::{DecodeError, Message, Reader, Str};
+use millrace_formats::message;
+use millrace_formats::partitioner::partition_for_key;
+use millrace_formats::types::{TopicPartition, Uuid};
 
 use super::{RemoteSegment, SegmentState};
 

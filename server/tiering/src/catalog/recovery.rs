@@ -5,8 +5,8 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use millrace_engine::io::join_all::join_all;
-use millrace_engine::types::{Nanos, Offset, TopicPartition};
+use millrace_formats::types::{Nanos, Offset, TopicPartition};
+use millrace_io::join_all::join_all;
 use millrace_store::ErrorKind;
 use millrace_store::format::{ObjectKeys, SegmentName, StoredManifest};
 

@@ -2,9 +2,9 @@
 
 use std::ops::Range;
 
-use millrace_engine::inject_fault;
+use millrace_base::inject_fault;
 use millrace_engine::partition::epochs::EpochStart;
-use millrace_engine::types::{LeaderEpoch, NodeId, Offset, TimestampMs, TopicPartition, Uuid};
+use millrace_formats::types::{LeaderEpoch, NodeId, Offset, TimestampMs, TopicPartition, Uuid};
 use millrace_store::format::{Manifest, SegmentName, SegmentSummary};
 
 /// The broker in the records and manifests of segments that a restore has rewritten. They count only if a plan has them.

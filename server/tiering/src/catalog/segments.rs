@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 
-use millrace_engine::types::{Offset, Uuid};
+use millrace_formats::types::{Offset, Uuid};
 
 use super::packed::{PACK_SEGMENTS_MAX, Pack};
 use super::{History, RemoteSegment};

@@ -5,10 +5,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_engine::codec::{Message, Reader, Writer};
-use millrace_engine::message;
-use millrace_engine::record::crc;
-use millrace_engine::types::{TopicPartition, Uuid};
+use millrace_formats::codec::{Message, Reader, Writer};
+use millrace_formats::message;
+use millrace_formats::record::crc;
+use millrace_formats::types::{TopicPartition, Uuid};
 
 use super::contents::Stored;
 use super::packed::Unpack;

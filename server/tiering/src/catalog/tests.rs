@@ -3,10 +3,10 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use millrace_engine::metadata::record::PartitionChange;
 use millrace_engine::partition::epochs::EpochStart;
-use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
-use millrace_engine::types::{Offset, Uuid};
+use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
+use millrace_formats::types::{Offset, Uuid};
+use millrace_metadata::record::PartitionChange;
 use millrace_store::format::{
     ChunkIndex, Indexes, Manifest, ObjectKeys, SegmentSummary, StoredManifest,
 };

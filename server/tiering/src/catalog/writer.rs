@@ -5,8 +5,8 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
-use millrace_engine::types::{Nanos, TopicPartition, Uuid};
+use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
+use millrace_formats::types::{Nanos, TopicPartition, Uuid};
 
 use super::consumer::Consumer;
 use super::record::{Change, PartitionKey, UpdateRecord, started_value};

@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use millrace_engine::metadata::support::is_tiered;
-use millrace_engine::types::{Offset, TopicPartition};
+use millrace_formats::types::{Offset, TopicPartition};
+use millrace_metadata::support::is_tiered;
 use millrace_store::ErrorKind;
 use millrace_store::format::{ObjectKeys, SegmentName};
 

@@ -1,11 +1,11 @@
 //! A broker whose objects disappear from the bucket.
 
 use bytes::Bytes;
-use millrace_engine::metadata::broker_config::RETENTION_SUSPENDED;
-use millrace_engine::metadata::record::Config;
 use millrace_engine::shard::call::Reply;
 use millrace_engine::shard::tiering::TieringReply;
-use millrace_engine::types::Uuid;
+use millrace_formats::types::Uuid;
+use millrace_metadata::broker_config::RETENTION_SUSPENDED;
+use millrace_metadata::record::Config;
 use millrace_store::format::{ChunkIndex, Indexes, Manifest, ObjectKeys, StoredManifest};
 
 use super::*;

@@ -5,13 +5,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_engine::codec::{Message, Reader, Str};
-use millrace_engine::message;
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::snapshot::{self, SnapshotId};
-use millrace_engine::record::crc;
-use millrace_engine::topic_config::TopicConfig;
-use millrace_engine::types::{LeaderEpoch, NodeId, Offset, TimestampMs, TopicId};
+use millrace_formats::codec::{Message, Reader, Str};
+use millrace_formats::message;
+use millrace_formats::record::crc;
+use millrace_formats::types::{LeaderEpoch, NodeId, Offset, TimestampMs, TopicId};
+use millrace_metadata::MetadataImage;
+use millrace_metadata::snapshot::{self, SnapshotId};
+use millrace_metadata::topic_config::TopicConfig;
 use millrace_store::{ErrorKind, Listed, Store, StoreError};
 
 /// No larger object is read.

@@ -4,13 +4,15 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use millrace_engine::group::record::{self, GroupRecord, StoredOffset};
-use millrace_engine::metadata::controller::topic_name::SHARE_GROUP_STATE;
-use millrace_engine::record::batches::{RecordBatch, RecordBatches};
-use millrace_engine::record::control::ControlRecord;
-use millrace_engine::share::coordinator::record::{self as share_record, StateRecord};
-use millrace_engine::share::state::ShareKey;
-use millrace_engine::types::{LeaderEpoch, Nanos, Offset, ProducerId, TimestampMs, TopicPartition};
+use millrace_coordinators::group::record::{self, GroupRecord, StoredOffset};
+use millrace_coordinators::share::coordinator::record::{self as share_record, StateRecord};
+use millrace_coordinators::share::state::ShareKey;
+use millrace_formats::record::batches::{RecordBatch, RecordBatches};
+use millrace_formats::record::control::ControlRecord;
+use millrace_formats::types::{
+    LeaderEpoch, Nanos, Offset, ProducerId, TimestampMs, TopicPartition,
+};
+use millrace_metadata::controller::topic_name::SHARE_GROUP_STATE;
 
 use super::Round;
 use super::format::{SavedGroups, SavedLog, SavedOffset};

@@ -1,9 +1,9 @@
 //! Recognizes a cluster that has lost its disks, and has started again with the same id. It would overwrite what a restore needs.
 
 use bytes::Bytes;
-use millrace_engine::metadata::controller::topic_name::REMOTE_LOG_METADATA;
-use millrace_engine::metadata::support::is_tiered;
-use millrace_engine::types::TopicId;
+use millrace_formats::types::TopicId;
+use millrace_metadata::controller::topic_name::REMOTE_LOG_METADATA;
+use millrace_metadata::support::is_tiered;
 use millrace_store::StoreError;
 
 use super::format::{self, Content, OBJECT_BYTES_MAX, ObjectName, SavedMetadata};

@@ -1,6 +1,6 @@
 //! Writes the manifest of a segment again, from its record and its other objects.
 
-use millrace_engine::types::TopicPartition;
+use millrace_formats::types::TopicPartition;
 use millrace_store::ErrorKind;
 use millrace_store::format::{
     CHECKSUMS_BYTES, ChunkIndex, MANIFEST_BYTES_MAX, Manifest, ObjectKeys, StoredManifest,

@@ -2,7 +2,7 @@
 //!
 //! All brokers take part in the same rounds without any messages, because the time of a round is a multiple of the interval. They look at
 //! their logs a margin after that time. If their clocks differ by less, each transaction that was decided up to the time of the round has
-//! all its records below the ends that they save. `tools/src/bucket_restore/cut.rs` builds on that.
+//! all its records below the ends that they save. `tools/offline/src/bucket_restore/cut.rs` builds on that.
 
 mod audit;
 #[cfg(test)]
@@ -20,20 +20,20 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_engine::io::join_all::join_all;
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::bootstrap::store_implied_features;
-use millrace_engine::metadata::broker_config::BrokerOverrides;
-use millrace_engine::metadata::configs::ResourceKind;
-use millrace_engine::metadata::controller::topic_name::{
+use millrace_engine::shard::tiering::DescribeLog;
+use millrace_formats::types::{TimestampMs, TopicPartition};
+use millrace_io::join_all::join_all;
+use millrace_metadata::MetadataImage;
+use millrace_metadata::bootstrap::store_implied_features;
+use millrace_metadata::broker_config::BrokerOverrides;
+use millrace_metadata::configs::ResourceKind;
+use millrace_metadata::controller::topic_name::{
     CONSUMER_OFFSETS, REMOTE_LOG_METADATA, SHARE_GROUP_STATE, TRANSACTION_STATE, is_internal,
 };
-use millrace_engine::metadata::image_builder::ImageBuilder;
-use millrace_engine::metadata::record::MetadataRecord;
-use millrace_engine::metadata::topics::TopicImage;
-use millrace_engine::shard::tiering::DescribeLog;
-use millrace_engine::topic_config::TopicConfig;
-use millrace_engine::types::{TimestampMs, TopicPartition};
+use millrace_metadata::image_builder::ImageBuilder;
+use millrace_metadata::record::MetadataRecord;
+use millrace_metadata::topic_config::TopicConfig;
+use millrace_metadata::topics::TopicImage;
 use millrace_store::StoreError;
 
 use self::format::{Checkpoint, Content, ObjectName, SavedLog, SavedMetadata, SavedTopic};

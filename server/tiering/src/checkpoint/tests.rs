@@ -1,12 +1,12 @@
 //! The content of checkpoints, and which of them stay.
 
-use millrace_engine::group::record::{StoredOffset, offset_record};
-use millrace_engine::metadata::record::Config;
-use millrace_engine::record::batch::stamp_leader;
-use millrace_engine::record::builder::{BatchOptions, single_record};
-use millrace_engine::record::control::{EndTransactionMarker, end_transaction_batch};
-use millrace_engine::record::crc;
-use millrace_engine::types::Uuid;
+use millrace_coordinators::group::record::{StoredOffset, offset_record};
+use millrace_formats::record::batch::stamp_leader;
+use millrace_formats::record::builder::{BatchOptions, single_record};
+use millrace_formats::record::control::{EndTransactionMarker, end_transaction_batch};
+use millrace_formats::record::crc;
+use millrace_formats::types::Uuid;
+use millrace_metadata::record::Config;
 use millrace_store::ErrorKind;
 
 use super::*;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use millrace_engine::types::{NodeId, TimestampMs};
+use millrace_formats::types::{NodeId, TimestampMs};
 
 use super::format::{Content, ObjectName};
 

@@ -5,16 +5,16 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use millrace_engine::inject_fault;
+use millrace_base::inject_fault;
 use millrace_engine::log::transaction_index::AbortedTransaction;
 use millrace_engine::partition::epochs::{EpochStart, LeaderEpochs};
 use millrace_engine::partition::producer_snapshot;
 use millrace_engine::partition::producers::ProducerStates;
-use millrace_engine::record::batch::{BatchHeader, stamp_leader};
-use millrace_engine::record::builder::empty_batches;
-use millrace_engine::record::control::{EndTransactionMarker, end_transaction_batch};
 use millrace_engine::shard::tiering::TieredLog;
-use millrace_engine::types::{LeaderEpoch, Offset};
+use millrace_formats::record::batch::{BatchHeader, stamp_leader};
+use millrace_formats::record::builder::empty_batches;
+use millrace_formats::record::control::{EndTransactionMarker, end_transaction_batch};
+use millrace_formats::types::{LeaderEpoch, Offset};
 use millrace_store::format::{ChunkIndex, Indexes, Manifest, StoredManifest};
 
 use crate::catalog::{RemoteSegment, Segments};

@@ -5,9 +5,9 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::support::is_tiered;
-use millrace_engine::types::{TimestampMs, TopicId, TopicPartition};
+use millrace_formats::types::{TimestampMs, TopicId, TopicPartition};
+use millrace_metadata::MetadataImage;
+use millrace_metadata::support::is_tiered;
 use millrace_store::{Condition, ErrorKind, StoreError};
 use serde::{Deserialize, Serialize};
 

@@ -14,16 +14,16 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use millrace_engine::inject_fault;
+use lost_topics::LostTopics;
+use millrace_base::inject_fault;
 use millrace_engine::shard::tiering::{RaiseLogStart, TieredLog, TieredLogError};
-use millrace_engine::types::{Nanos, Offset, TopicPartition, Uuid};
+use millrace_formats::types::{Nanos, Offset, TopicPartition, Uuid};
+pub(crate) use plan::retained_start;
 
 use crate::catalog::{self, RemoteSegment, SegmentState, Segments};
 use crate::shared_task::SharedTask;
 use crate::slots::Slots;
 use crate::{Tiering, TieringError, local_log, ownership};
-use lost_topics::LostTopics;
-pub(crate) use plan::retained_start;
 
 /// The segments of one step. S3 deletes their objects in a single request.
 const BATCH_SEGMENTS: usize = 200;

@@ -2,10 +2,10 @@
 
 use std::ops::Range;
 
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::support::is_tiered;
 use millrace_engine::shard::tiering::TieredLog;
-use millrace_engine::types::{Offset, TimestampMs};
+use millrace_formats::types::{Offset, TimestampMs};
+use millrace_metadata::MetadataImage;
+use millrace_metadata::support::is_tiered;
 
 use crate::catalog::{History, RemoteSegment, SegmentState, Segments};
 use crate::local_log::history_from;

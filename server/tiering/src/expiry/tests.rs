@@ -2,7 +2,7 @@
 
 use millrace_engine::partition::offsets::LogOffsets;
 use millrace_engine::shard::tiering::TieredLog;
-use millrace_engine::types::Offset;
+use millrace_formats::types::Offset;
 
 use super::plan;
 use crate::catalog::{RemoteSegment, Segments};

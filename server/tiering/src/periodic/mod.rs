@@ -10,7 +10,7 @@ use std::rc::Rc;
 
 use futures_lite::future::yield_now;
 use millrace_engine::shard::tiering::{ListTieredLogs, TieredLog};
-use millrace_engine::types::{Nanos, TopicPartition};
+use millrace_formats::types::{Nanos, TopicPartition};
 
 use crate::expiry::Expiry;
 use crate::job::Job;

@@ -5,11 +5,11 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use millrace_engine::metadata::record;
 use millrace_engine::partition::producer_snapshot;
 use millrace_engine::shard::call::{Call, Reply};
 use millrace_engine::shard::tiering::{SegmentExport, TieredLog, TieringCall, TieringReply};
-use millrace_engine::types::Offset;
+use millrace_formats::types::Offset;
+use millrace_metadata::record;
 use millrace_store::format::StoredManifest;
 use millrace_store::{
     Condition, ErrorKind, Listed, Object, Pending, Store, StoreError, Upload, Version,

@@ -3,11 +3,11 @@
 use std::ops::Range;
 use std::rc::Rc;
 
-use millrace_engine::inject_fault;
+use millrace_base::inject_fault;
 use millrace_engine::log::transaction_index::{AbortedTransaction, ending_from, sort_by_marker};
 use millrace_engine::shard::call::Isolation;
 use millrace_engine::shard::tiering::FindAborted;
-use millrace_engine::types::Offset;
+use millrace_formats::types::Offset;
 
 use super::remote_log::{Extent, RemoteLog};
 use super::verify::Batch;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use millrace_engine::shard::call::Isolation;
-use millrace_engine::types::{Nanos, Offset, TopicPartition};
+use millrace_formats::types::{Nanos, Offset, TopicPartition};
 
 use super::layout::Layout;
 use super::remote_log::{Extent, RemoteLog};

@@ -5,9 +5,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_engine::io::join_all::join_all;
-use millrace_engine::record::layout::HEADER_BYTES;
-use millrace_engine::types::{Nanos, Offset, Uuid};
+use millrace_formats::record::layout::HEADER_BYTES;
+use millrace_formats::types::{Nanos, Offset, Uuid};
+use millrace_io::join_all::join_all;
 use millrace_store::format::Span;
 
 use super::BlockKey;

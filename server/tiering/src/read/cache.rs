@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use futures_lite::future::or;
-use millrace_engine::io::notify::Notify;
-use millrace_engine::types::Nanos;
+use millrace_formats::types::Nanos;
+use millrace_io::event::Event;
 
 use super::turns::Turn;
 use crate::signal::Signal;
@@ -39,7 +39,7 @@ pub(super) struct Cache<K, V> {
     /// The unfinished loads, and the claims that have their memory.
     loading: Cell<usize>,
     running: Cell<usize>,
-    queue: RefCell<BTreeMap<u64, Notify>>,
+    queue: RefCell<BTreeMap<u64, Rc<Event>>>,
     last_ticket: Cell<u64>,
     next_sweep: Cell<Nanos>,
 }
@@ -237,7 +237,7 @@ impl<K: Ord + Copy + 'static, V: 'static> Cache<K, V> {
 
     fn wake_first(&self) {
         if let Some(first) = self.queue.borrow().values().next() {
-            first.notify();
+            first.raise();
         }
     }
 }
@@ -253,15 +253,15 @@ impl<K: Ord + Copy + 'static, V: 'static> Claim<K, V> {
     /// Waits for `bytes` of memory. It holds none meanwhile, so that claims cannot block each other, but keeps its place in the queue.
     pub async fn resize(&mut self, bytes: usize) {
         self.release();
-        let (cache, turn) = (&self.cache, Notify::new());
+        let (cache, turn) = (&self.cache, Rc::new(Event::default()));
         let bytes = cache.charge(bytes);
         cache.queue.borrow_mut().insert(self.ticket, turn.clone());
         loop {
             let is_first = cache.queue.borrow().keys().next() == Some(&self.ticket);
             match is_first {
                 true if cache.make_room(bytes) => break,
-                true => or(turn.notified(), cache.host.sleep_ms(EVICTION_RETRY_MS)).await,
-                false => turn.notified().await,
+                true => or(turn.wait(), cache.host.sleep_ms(EVICTION_RETRY_MS)).await,
+                false => turn.wait().await,
             }
         }
         self.release();

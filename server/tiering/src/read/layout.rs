@@ -8,7 +8,7 @@ use bytes::Bytes;
 use millrace_engine::log::index::{OffsetIndex, TimeIndex, TimestampOffset};
 use millrace_engine::log::transaction_index::AbortedTransaction;
 use millrace_engine::partition::producer_snapshot;
-use millrace_engine::types::{Offset, TimestampMs};
+use millrace_formats::types::{Offset, TimestampMs};
 use millrace_store::format::{ChunkIndex, Indexes};
 
 use super::objects::SegmentIndexes;

@@ -29,18 +29,18 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
+use cache::Cache;
+pub use fetch::{FetchLimits, RemoteFetch};
 use millrace_engine::log::transaction_index::AbortedTransaction;
 use millrace_engine::shard::call::ReadError;
 use millrace_engine::shard::tiering::LogVersion;
-use millrace_engine::types::{Nanos, Offset, TopicPartition, Uuid};
+use millrace_formats::types::{Nanos, Offset, TopicPartition, Uuid};
 use millrace_store::config::Compression;
 use millrace_store::{ErrorKind, StoreConfig};
 
 use crate::quota::Quota;
 use crate::slots::Slots;
 use crate::{Host, Tiering, TieringError};
-use cache::Cache;
-pub use fetch::{FetchLimits, RemoteFetch};
 
 /// The usual size of a block. Blocks are smaller if fewer than [`BLOCKS_MIN`] would fit into the memory.
 const BLOCK_BYTES: usize = 2 << 20;

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use millrace_engine::types::{TopicPartition, Uuid};
+use millrace_formats::types::{TopicPartition, Uuid};
 use millrace_store::format::{Checksum, ChunkIndex, Indexes, Manifest, StoredManifest};
 use millrace_store::{ErrorKind, StoreError};
 

@@ -6,7 +6,7 @@ use millrace_engine::log::transaction_index::AbortedTransaction;
 use millrace_engine::partition::producer_snapshot;
 use millrace_engine::partition::producers::ProducerSnapshotEntry;
 use millrace_engine::shard::tiering::TieredLog;
-use millrace_engine::types::Offset;
+use millrace_formats::types::Offset;
 
 use crate::catalog::RemoteSegment;
 use crate::{Tiering, TieringError};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use millrace_engine::partition::epochs::LeaderEpochs;
 use millrace_engine::shard::tiering::Rebuild;
-use millrace_engine::types::{Offset, TopicPartition};
+use millrace_formats::types::{Offset, TopicPartition};
 
 use crate::catalog::{self, RemoteSegment};
 use crate::{Tiering, TieringError};

@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use millrace_engine::shard::tiering::RemoteRead;
-use millrace_engine::types::{Offset, TopicPartition};
+use millrace_formats::types::{Offset, TopicPartition};
 
 use crate::catalog::{self, History, RemoteSegment};
 use crate::{Tiering, TieringError};

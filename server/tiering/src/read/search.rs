@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use futures_lite::future::{block_on, yield_now};
 use millrace_engine::partition::find::TimeTarget;
-use millrace_engine::record::batch::BatchHeader;
 use millrace_engine::shard::call::{
     Isolation, ListOffsets, OffsetAndTimestamp, OffsetQuery, OffsetSpec, ReadError,
 };
 use millrace_engine::shard::tiering::{DescribeLog, RemoteRead};
 use millrace_engine::storage::search_batch;
-use millrace_engine::types::{Offset, TimestampMs};
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::types::{Offset, TimestampMs};
 
 use super::remote_log::{Extent, RemoteLog};
 use crate::host::Urgency;

@@ -9,11 +9,11 @@ use millrace_engine::log::transaction_index::AbortedTransaction;
 use millrace_engine::partition::epochs::{EpochStart, LeaderEpochs};
 use millrace_engine::partition::producer_snapshot;
 use millrace_engine::partition::producers::ProducerSnapshotEntry;
-use millrace_engine::record::batch::BatchHeader;
-use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
 use millrace_engine::shard::call::{Isolation, ReadError, ReadItem, ReadPart};
 use millrace_engine::shard::tiering::{LogVersion, RemoteRead};
-use millrace_engine::types::{LeaderEpoch, Offset, TimestampMs, TopicPartition, Uuid};
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
+use millrace_formats::types::{LeaderEpoch, Offset, TimestampMs, TopicPartition, Uuid};
 use millrace_store::format::{
     ChunkIndex, Indexes, Manifest, ObjectKeys, StoredManifest, compress_chunk,
 };

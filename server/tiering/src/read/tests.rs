@@ -4,12 +4,12 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use futures_lite::future::or;
-use millrace_engine::io::join_all::join_all;
+use millrace_base::typed_call::TypedCall;
 use millrace_engine::log::transaction_index::AbortedTransaction;
 use millrace_engine::shard::call::{Call, Isolation, ReadError, ReadPart, Reply};
 use millrace_engine::shard::tiering::{FindAborted, LocalAborted};
-use millrace_engine::typed_call::TypedCall;
-use millrace_engine::types::Offset;
+use millrace_formats::types::Offset;
+use millrace_io::join_all::join_all;
 
 use super::FetchLimits;
 use super::remote_log::RemoteLog;

@@ -1,7 +1,7 @@
 //! The partitions of a wide fetch take turns, with one block each. Otherwise a slow consumer of many partitions would fill the queue
 //! and the memory with downloads that it does not collect, and all other readers would wait for these to expire.
 
-use millrace_engine::types::Offset;
+use millrace_formats::types::Offset;
 
 use super::remote_log::RemoteLog;
 use crate::Tiering;

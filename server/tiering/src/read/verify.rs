@@ -3,12 +3,12 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use millrace_engine::inject_fault;
-use millrace_engine::limits::BATCH_BYTES_MAX;
+use millrace_base::inject_fault;
+use millrace_base::limits::BATCH_BYTES_MAX;
 use millrace_engine::partition::epochs::LeaderEpochs;
-use millrace_engine::record::batch::BatchHeader;
-use millrace_engine::record::layout::HEADER_BYTES;
-use millrace_engine::types::{LeaderEpoch, Offset, TimestampMs};
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::record::layout::HEADER_BYTES;
+use millrace_formats::types::{LeaderEpoch, Offset, TimestampMs};
 
 use crate::catalog::RemoteSegment;
 

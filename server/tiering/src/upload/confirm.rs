@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use millrace_engine::shard::tiering::{ConfirmUploaded, MeasureRecords, TieredLog};
-use millrace_engine::types::{Nanos, NodeId, Offset};
+use millrace_formats::types::{Nanos, NodeId, Offset};
 use millrace_store::{ErrorKind, StoreError};
 
 use super::plan;

@@ -4,9 +4,9 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use millrace_engine::log::segment::SealedSegment;
-use millrace_engine::record::batch::{BatchHeader, ChecksumVerifier, HeaderError};
-use millrace_engine::record::layout::{COMPRESSION_CODEC_MASK, HEADER_BYTES};
-use millrace_engine::types::Offset;
+use millrace_formats::record::batch::{BatchHeader, ChecksumVerifier, HeaderError};
+use millrace_formats::record::layout::{COMPRESSION_CODEC_MASK, HEADER_BYTES};
+use millrace_formats::types::Offset;
 use millrace_store::config::Compression;
 use millrace_store::format::{ChunkIndex, compress_chunk};
 

@@ -12,17 +12,17 @@ mod transfer;
 use std::cell::Cell;
 use std::rc::Rc;
 
+use confirm::Hold;
 use millrace_engine::log::segment::SealedSegment;
 use millrace_engine::shard::tiering::{TieredLog, TieredLogError};
-use millrace_engine::types::Nanos;
+use millrace_formats::types::Nanos;
+use pace::Pace;
+use transfer::{Attempt, Transfer};
 
 use crate::job::Job;
 use crate::slots::Slots;
 use crate::stats::PartitionStats;
 use crate::{Tiering, TieringError, local_log};
-use confirm::Hold;
-use pace::Pace;
-use transfer::{Attempt, Transfer};
 
 /// The rounds after which a corrupt segment is read again.
 const CORRUPT_RETRY_ROUNDS: u64 = 10;

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use millrace_engine::types::Nanos;
+use millrace_formats::types::Nanos;
 
 use crate::host::Urgency;
 use crate::quota::Quota;

@@ -3,8 +3,8 @@
 use millrace_engine::log::segment::SealedSegment;
 use millrace_engine::partition::epochs::{EpochStart, LeaderEpochs};
 use millrace_engine::shard::tiering::TieredLog;
-use millrace_engine::topic_config::TopicConfig;
-use millrace_engine::types::{Offset, TimestampMs};
+use millrace_formats::types::{Offset, TimestampMs};
+use millrace_metadata::topic_config::TopicConfig;
 
 use crate::catalog::Segments;
 use crate::local_log::history_from;

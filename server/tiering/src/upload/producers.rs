@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use millrace_engine::shard::tiering::{RestoreProducers, TieredLog, TieredLogError};
-use millrace_engine::types::Nanos;
+use millrace_formats::types::Nanos;
 
 use crate::catalog::recover;
 use crate::local_log::{self, history_from};

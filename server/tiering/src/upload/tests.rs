@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use millrace_engine::partition::offsets::LogOffsets;
 use millrace_engine::shard::tiering::TieredLog;
-use millrace_engine::types::Offset;
+use millrace_formats::types::Offset;
 use millrace_store::config::Compression;
 
 use super::encoder::Encoder;

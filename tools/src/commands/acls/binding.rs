@@ -1,7 +1,7 @@
 //! The parts of an ACL on the command line and in JSON.
 
 use millrace_admin::acls::{Entry, OPERATIONS, PATTERN_TYPES, PERMISSION_TYPES, Pattern, name_of};
-use millrace_engine::metadata::acl;
+use millrace_metadata::acl;
 use serde_json::{Value, json};
 
 pub(super) const TOPIC: i8 = 2;

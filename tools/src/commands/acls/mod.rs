@@ -8,10 +8,10 @@ use std::io::{self, BufRead, Read, Write};
 use std::process::ExitCode;
 
 use clap::{ArgGroup, Args};
-use millrace::protocol::ErrorCode;
 use millrace_admin::acls::{self, Acls, Entry, Pattern, bindings};
 use millrace_admin::admin::Admin;
-use millrace_engine::text::escape::escape;
+use millrace_formats::text::escape::escape;
+use millrace_protocol::ErrorCode;
 
 use self::binding::as_json;
 use self::selection::{EntryArgs, ResourceArgs, parse_principal};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::{Args, ValueEnum};
 use millrace_admin::acls::{Acls, Entry, Pattern};
-use millrace_engine::metadata::acl::{self, Hosts};
+use millrace_metadata::acl::{self, Hosts};
 
 use super::binding::{
     DELEGATION_TOKEN, GROUP, Operation, PatternType, TOPIC, TRANSACTIONAL_ID, USER, operations_of,

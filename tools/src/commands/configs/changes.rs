@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use millrace_engine::text::properties;
+use millrace_formats::text::properties;
 
 use super::ConfigsArgs;
 use crate::commands::error::{CommandError, invalid, print_warning};

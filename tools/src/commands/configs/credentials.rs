@@ -1,10 +1,10 @@
 //! The SCRAM credentials of users. Only a salted password leaves this process.
 
-use millrace::config::initial_users::PASSWORD_FILE;
-use millrace::sasl::scram::{ITERATIONS, ScramHash};
-use millrace::sasl::{Mechanism, Secret};
 use millrace_admin::admin::Admin;
 use millrace_admin::credentials;
+use millrace_config::initial_users::PASSWORD_FILE;
+use millrace_security::sasl::scram::{ITERATIONS, ScramHash};
+use millrace_security::sasl::{Mechanism, Secret};
 use serde_json::json;
 
 use super::changes::Changes;

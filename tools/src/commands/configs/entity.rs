@@ -5,7 +5,7 @@ use std::net::ToSocketAddrs;
 use clap::builder::PossibleValue;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, ValueEnum, value_parser};
 use millrace_engine::log::file_names::validate_topic_name;
-use millrace_engine::metadata::configs::ResourceKind;
+use millrace_metadata::configs::ResourceKind;
 
 use crate::commands::error::{CommandError, invalid};
 

@@ -10,9 +10,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{ArgGroup, Args};
-use millrace::protocol::ErrorCode;
 use millrace_admin::admin::Admin;
 use millrace_client::request_error::RequestError;
+use millrace_protocol::ErrorCode;
 use serde_json::json;
 
 use self::changes::Changes;

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use millrace::protocol::messages::alter_client_quotas::AlterClientQuotasRequestOp;
-use millrace::protocol::messages::describe_client_quotas::{
-    ClientQuotaEntity, DescribeClientQuotasRequestComponent, DescribeClientQuotasResponseEntry,
-};
 use millrace_admin::admin::Admin;
 use millrace_admin::quotas;
 use millrace_client::request_error::RequestError;
-use millrace_engine::metadata::quota_kind::{CLIENT_ID, IP, QuotaKind, USER};
+use millrace_metadata::quota_kind::{CLIENT_ID, IP, QuotaKind, USER};
+use millrace_protocol::messages::alter_client_quotas::AlterClientQuotasRequestOp;
+use millrace_protocol::messages::describe_client_quotas::{
+    ClientQuotaEntity, DescribeClientQuotasRequestComponent, DescribeClientQuotasResponseEntry,
+};
 use serde_json::{Map, json};
 
 use super::changes::Changes;

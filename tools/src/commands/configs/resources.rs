@@ -2,23 +2,23 @@
 
 use std::collections::BTreeSet;
 
-use millrace::protocol::ErrorCode;
-use millrace::protocol::messages::describe_configs::{
-    DescribeConfigsRequest, DescribeConfigsRequestResource, DescribeConfigsResponseConfig,
-    DescribeConfigsResponseResource,
-};
-use millrace::protocol::messages::incremental_alter_configs::{
-    IncrementalAlterConfigsRequest, IncrementalAlterConfigsRequestConfig,
-    IncrementalAlterConfigsRequestResource,
-};
-use millrace::protocol::messages::list_config_resources::ListConfigResourcesRequest;
 use millrace_admin::admin::Admin;
 use millrace_admin::quorum::describe_cluster;
 use millrace_client::blocking_client::BlockingClient;
 use millrace_client::metadata::TopicSelection;
 use millrace_client::request_error::{RequestError, check_error_code};
-use millrace_engine::metadata::configs::ResourceKind;
-use millrace_engine::types::NodeId;
+use millrace_formats::types::NodeId;
+use millrace_metadata::configs::ResourceKind;
+use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::describe_configs::{
+    DescribeConfigsRequest, DescribeConfigsRequestResource, DescribeConfigsResponseConfig,
+    DescribeConfigsResponseResource,
+};
+use millrace_protocol::messages::incremental_alter_configs::{
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsRequestConfig,
+    IncrementalAlterConfigsRequestResource,
+};
+use millrace_protocol::messages::list_config_resources::ListConfigResourcesRequest;
 use serde_json::{Value, json};
 
 use super::changes::Changes;

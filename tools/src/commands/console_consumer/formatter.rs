@@ -4,7 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use millrace_client::consumer::ConsumerRecord;
 use millrace_client::properties::{ClientProperties, SettingError};
-use millrace_engine::record::batch::TimestampType;
+use millrace_formats::record::batch::TimestampType;
 use serde_json::{Value, json};
 
 use crate::commands::double::java_double;

@@ -11,7 +11,7 @@ use clap::{ArgGroup, Args};
 use millrace_client::consumer::{Consumer, ConsumerSettings, Subscription};
 use millrace_client::partition::NamedPartition;
 use millrace_client::properties::ClientProperties;
-use millrace_engine::share::config::duration_ms;
+use millrace_coordinators::share::config::duration_ms;
 
 use self::printer::{Interruption, PrintArgs, Printer};
 use super::connection::{ConnectionArgs, REQUEST_TIMEOUT, ignore_unless};

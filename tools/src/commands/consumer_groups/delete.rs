@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
-use millrace::protocol::ErrorCode;
-use millrace::protocol::messages::offset_delete::{
-    OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
-};
 use millrace_admin::groups::delete_group;
 use millrace_client::cluster::Cluster;
 use millrace_client::metadata::TopicSelection;
 use millrace_client::partition::{NamedPartition, by_topic};
 use millrace_client::request_error::{RequestError, check_error_code};
-use millrace_engine::text::escape::escape;
+use millrace_formats::text::escape::escape;
+use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::offset_delete::{
+    OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
+};
 use serde_json::json;
 
 use super::print_failure;

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use millrace::protocol::messages::list_groups::ListGroupsResponseGroup;
 use millrace_admin::health::groups::is_consumer_group;
 use millrace_client::cluster::Cluster;
 use millrace_client::request_error::RequestError;
-use millrace_engine::codec::Str;
+use millrace_formats::codec::Str;
+use millrace_protocol::messages::list_groups::ListGroupsResponseGroup;
 use serde_json::json;
 
 use crate::commands::error::{CommandError, invalid};

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use millrace::protocol::messages::fetch::{FetchRequest, FetchRequestPartition, FetchRequestTopic};
 use millrace_client::cluster::Cluster;
 use millrace_client::partition::NamedPartition;
-use millrace_engine::record::batch::BatchHeader;
+use millrace_formats::record::batch::BatchHeader;
+use millrace_protocol::messages::fetch::{FetchRequest, FetchRequestPartition, FetchRequestTopic};
 
 /// Only partitions with at most this many unread offsets are read. Markers hardly matter in a larger lag.
 const OFFSETS_MAX: i64 = 10_000;
@@ -80,7 +80,7 @@ fn fetch_request(partition: &NamedPartition, fetch_offset: i64) -> FetchRequest 
 
 #[cfg(test)]
 mod tests {
-    use millrace_engine::record::builder::{BatchOptions, single_record};
+    use millrace_formats::record::builder::{BatchOptions, single_record};
 
     use super::*;
 

@@ -19,9 +19,9 @@ use millrace_admin::groups::consumer::describe_group;
 use millrace_client::cluster::Cluster;
 use millrace_client::partition::NamedPartition;
 use millrace_client::request_error::RequestError;
-use millrace_engine::codec::Str;
-use millrace_engine::text::escape::escape;
-use millrace_engine::text::pattern::NamePattern;
+use millrace_formats::codec::Str;
+use millrace_formats::text::escape::escape;
+use millrace_formats::text::pattern::NamePattern;
 
 use self::args::{Action, CommonArgs};
 use super::error::{CommandError, exception, invalid};

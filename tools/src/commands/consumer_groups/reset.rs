@@ -5,15 +5,15 @@ use std::io::Write;
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
-use millrace::protocol::ErrorCode;
 use millrace_admin::groups::GroupKind;
 use millrace_admin::reset::{PartitionReset, ResetError, ResetTarget, partitions_of};
 use millrace_client::cluster::Cluster;
 use millrace_client::offsets::Offsets;
 use millrace_client::partition::NamedPartition;
 use millrace_client::request_error::RequestError;
-use millrace_engine::codec::Str;
-use millrace_engine::text::escape::escape;
+use millrace_formats::codec::Str;
+use millrace_formats::text::escape::escape;
+use millrace_protocol::ErrorCode;
 use serde_json::json;
 
 use super::reset_time::{parse_time, parse_time_ago};

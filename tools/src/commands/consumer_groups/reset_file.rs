@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use millrace::user_file::{self, FileFormat};
 use millrace_client::offsets::Offsets;
 use millrace_client::partition::NamedPartition;
-use millrace_engine::text::escape::escape;
+use millrace_formats::text::escape::escape;
+use millrace_formats::user_file::{self, FileFormat};
 
 use crate::commands::error::{CommandError, invalid};
 

@@ -6,7 +6,7 @@ use jiff::civil::DateTime;
 use jiff::fmt::temporal::Pieces;
 use jiff::{Span, SpanRelativeTo};
 use millrace_client::clock::unix_ms;
-use millrace_engine::share::config::duration_ms;
+use millrace_coordinators::share::config::duration_ms;
 
 const UNIX_EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 

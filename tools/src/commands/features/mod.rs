@@ -6,14 +6,14 @@ use std::io;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use millrace::protocol::ApiKey;
-use millrace::protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use millrace_admin::admin::Admin;
 use millrace_admin::fan_out::require_version;
 use millrace_client::blocking_client::BlockingClient;
 use millrace_client::request_error::{RequestError, check_error_code};
-use millrace_engine::metadata::features::METADATA_VERSION;
-use millrace_engine::types::NodeId;
+use millrace_formats::types::NodeId;
+use millrace_metadata::features::METADATA_VERSION;
+use millrace_protocol::ApiKey;
+use millrace_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use serde_json::json;
 
 use self::update::{Direction, LevelArgs, Update};

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::io::Write;
 
 use clap::Args;
-use millrace::protocol::messages::update_features::UpdateFeaturesRequestFeatureUpdate;
-use millrace::protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
-use millrace::protocol::{ApiKey, ErrorCode};
 use millrace_admin::admin::Admin;
 use millrace_admin::fan_out::{broker_timeout_ms, require_version};
 use millrace_client::request_error::{RequestError, check_error_code};
-use millrace_engine::metadata::features::{METADATA_VERSION, METADATA_VERSION_MAX};
+use millrace_metadata::features::{METADATA_VERSION, METADATA_VERSION_MAX};
+use millrace_protocol::messages::update_features::UpdateFeaturesRequestFeatureUpdate;
+use millrace_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
+use millrace_protocol::{ApiKey, ErrorCode};
 use serde_json::json;
 
 use crate::commands::error::{CommandError, invalid, message};

@@ -5,13 +5,13 @@ use std::error::Error;
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use millrace::tls::{provider, server_name};
 use millrace_admin::configs::{ConfigEntries, config_value};
 use millrace_admin::findings::{Report, Severity};
 use millrace_admin::health::CERTIFICATES;
 use millrace_admin::health::certificates::check_expiry;
 use millrace_admin::survey::{Responses, Survey, in_parallel};
 use millrace_client::connection_settings::ConnectionSettings;
+use millrace_security::tls::{provider, server_name};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{

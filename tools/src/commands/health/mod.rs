@@ -17,7 +17,7 @@ use millrace_admin::health::{
 };
 use millrace_admin::survey::Survey;
 use millrace_client::request_error::RequestError;
-use millrace_engine::types::NodeId;
+use millrace_formats::types::NodeId;
 
 use super::connection::{AdminArgs, impatient_admin};
 use super::error::CommandError;

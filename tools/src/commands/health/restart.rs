@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use millrace::protocol::messages::metadata::MetadataResponsePartition;
 use millrace_admin::admin::Admin;
 use millrace_admin::broker_dirs;
 use millrace_admin::configs::config_value;
@@ -16,7 +15,8 @@ use millrace_admin::quorum::{Quorum, Replica};
 use millrace_admin::survey::{Survey, node_config};
 use millrace_client::clock::{now, sleep};
 use millrace_client::request_error::RequestError;
-use millrace_engine::types::NodeId;
+use millrace_formats::types::NodeId;
+use millrace_protocol::messages::metadata::MetadataResponsePartition;
 
 use crate::commands::error::{CommandError, invalid, print_error};
 use crate::commands::findings::print_report;

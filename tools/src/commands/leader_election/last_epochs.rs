@@ -5,14 +5,14 @@
 
 use std::collections::BTreeMap;
 
-use millrace::protocol::ErrorCode;
-use millrace::protocol::messages::fetch::{
-    FetchRequest, FetchRequestPartition, FetchRequestTopic, FetchResponsePartition,
-};
 use millrace_client::blocking_client::BlockingClient;
 use millrace_client::partition::{NamedPartition, by_topic};
 use millrace_client::request_error::RequestError;
-use millrace_engine::types::{LeaderEpoch, Offset};
+use millrace_formats::types::{LeaderEpoch, Offset};
+use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::fetch::{
+    FetchRequest, FetchRequestPartition, FetchRequestTopic, FetchResponsePartition,
+};
 
 /// The first version of Fetch that reports a divergence, and the last that has the names of topics.
 const FETCH_VERSION: i16 = 12;

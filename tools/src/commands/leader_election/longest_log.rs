@@ -7,19 +7,19 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use millrace::protocol::ApiKey;
-use millrace::protocol::messages::list_offsets::{
-    ListOffsetsRequest, ListOffsetsRequestPartition, ListOffsetsRequestTopic,
-    ListOffsetsResponsePartition,
-};
 use millrace_admin::admin::Admin;
 use millrace_admin::reassignment::requests;
 use millrace_client::blocking_client::BlockingClient;
 use millrace_client::metadata::TopicSelection;
 use millrace_client::partition::{NamedPartition, by_topic};
 use millrace_client::request_error::RequestError;
-use millrace_engine::metadata::topics::NO_LEADER;
-use millrace_engine::types::NodeId;
+use millrace_formats::types::NodeId;
+use millrace_metadata::topics::NO_LEADER;
+use millrace_protocol::ApiKey;
+use millrace_protocol::messages::list_offsets::{
+    ListOffsetsRequest, ListOffsetsRequestPartition, ListOffsetsRequestTopic,
+    ListOffsetsResponsePartition,
+};
 
 use super::last_epochs::{self, Search};
 use crate::commands::error::print_warning;

@@ -8,11 +8,11 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{ArgGroup, Args};
-use millrace::protocol::ErrorCode;
 use millrace_admin::admin::Admin;
 use millrace_admin::fan_out::Outcomes;
 use millrace_admin::reassignment::requests::{self, Election};
 use millrace_client::partition::NamedPartition;
+use millrace_protocol::ErrorCode;
 use serde::Deserialize;
 use serde_json::json;
 

@@ -2,19 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millrace::protocol::ErrorCode;
-use millrace::protocol::messages::vote::{VoteRequestPartition, VoteRequestTopic};
-use millrace::protocol::messages::{ApiVersionsRequest, DescribeAclsRequest, VoteRequest};
 use millrace_admin::quorum::{ClusterNodes, Quorum, describe_cluster, product, show_address};
 use millrace_client::blocking_client::BlockingClient;
 use millrace_client::cluster::Cluster;
 use millrace_client::request_error::{RequestError, check_error_code};
 use millrace_engine::log::file_names::METADATA_TOPIC;
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::features::KRAFT_VERSION;
-use millrace_engine::record::control::{Voter, VoterEndpoint, VoterKey};
-use millrace_engine::types::NodeId;
-use millrace_tools::hand_over::Product;
+use millrace_formats::record::control::{Voter, VoterEndpoint, VoterKey};
+use millrace_formats::types::NodeId;
+use millrace_metadata::MetadataImage;
+use millrace_metadata::features::KRAFT_VERSION;
+use millrace_offline::hand_over::Product;
+use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::vote::{VoteRequestPartition, VoteRequestTopic};
+use millrace_protocol::messages::{ApiVersionsRequest, DescribeAclsRequest, VoteRequest};
 
 use super::requests;
 use crate::commands::storage::release::{DYNAMIC_QUORUM_LEVEL, name_of};

@@ -3,11 +3,11 @@
 use std::io::{self, Write};
 
 use clap::{ArgGroup, Args};
-use millrace::protocol::ErrorCode;
 use millrace_admin::quorum::{Locator, Quorum, Replica, show_endpoint};
 use millrace_client::clock::unix_ms;
 use millrace_client::cluster::Cluster;
 use millrace_client::request_error::RequestError;
+use millrace_protocol::ErrorCode;
 use serde_json::{Value, json};
 
 use crate::commands::error::CommandError;

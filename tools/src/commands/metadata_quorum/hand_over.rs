@@ -1,18 +1,18 @@
-//! `hand-over` and `hand-back`: executes the steps that [`millrace_tools::hand_over`] plans.
+//! `hand-over` and `hand-back`: executes the steps that [`millrace_offline::hand_over`] plans.
 
 use std::io::Write;
 use std::time::Duration;
 
 use clap::Args;
-use millrace::protocol::ErrorCode;
 use millrace_admin::quorum::{Locator, Quorum, Replica};
 use millrace_client::clock::{now, sleep};
 use millrace_client::cluster::{Cluster, parse_bootstrap};
 use millrace_client::error_code::is_retriable;
 use millrace_client::request_error::RequestError;
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::record::control::VoterKey;
-use millrace_tools::hand_over::{Member, Position, Product, Step};
+use millrace_formats::record::control::VoterKey;
+use millrace_metadata::MetadataImage;
+use millrace_offline::hand_over::{Member, Position, Product, Step};
+use millrace_protocol::ErrorCode;
 use serde_json::json;
 
 use super::conditions::{Conditions, Findings, TargetAddress};

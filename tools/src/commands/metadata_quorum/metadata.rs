@@ -2,24 +2,24 @@
 
 use std::sync::Arc;
 
-use millrace::cluster::metadata_fetcher::{fetched_records, snapshot_part};
-use millrace::protocol::ErrorCode;
-use millrace::protocol::messages::fetch::{FetchRequestPartition, FetchRequestTopic};
-use millrace::protocol::messages::fetch_snapshot::{
-    FetchSnapshotRequestPartition, FetchSnapshotRequestSnapshotId, FetchSnapshotRequestTopic,
-};
-use millrace::protocol::messages::{FetchRequest, FetchSnapshotRequest};
 use millrace_client::blocking_client::BlockingClient;
 use millrace_client::clock::now;
 use millrace_client::request_error::{RequestError, check_error_code};
+use millrace_controller::{fetched_records, snapshot_part};
 use millrace_engine::log::file_names::METADATA_TOPIC;
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::loader::MetadataLoader;
-use millrace_engine::metadata::observer::{
+use millrace_formats::types::{LeaderEpoch, Uuid};
+use millrace_metadata::MetadataImage;
+use millrace_metadata::loader::MetadataLoader;
+use millrace_metadata::observer::{
     FetchTarget, FetchedMetadata, Observer, ObserverError, ObserverReply, QuorumLeader,
 };
-use millrace_engine::metadata::snapshot::SnapshotId;
-use millrace_engine::types::{LeaderEpoch, Uuid};
+use millrace_metadata::snapshot::SnapshotId;
+use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::fetch::{FetchRequestPartition, FetchRequestTopic};
+use millrace_protocol::messages::fetch_snapshot::{
+    FetchSnapshotRequestPartition, FetchSnapshotRequestSnapshotId, FetchSnapshotRequestTopic,
+};
+use millrace_protocol::messages::{FetchRequest, FetchSnapshotRequest};
 
 const WHAT: &str = "reading the metadata log";
 /// The first version that names topics by id, as KRaft requires.

@@ -13,9 +13,9 @@ use clap::{Args, Subcommand};
 use millrace_admin::admin::Admin;
 use millrace_admin::quorum::{Locator, show_endpoint};
 use millrace_client::cluster::Cluster;
-use millrace_engine::record::control::VoterKey;
-use millrace_engine::types::Uuid;
-use millrace_tools::hand_over::Product;
+use millrace_formats::record::control::VoterKey;
+use millrace_formats::types::Uuid;
+use millrace_offline::hand_over::Product;
 use serde_json::json;
 
 use super::connection::AdminArgs;

@@ -1,15 +1,15 @@
 //! The requests that change the quorum.
 
-use millrace::protocol::messages::add_raft_voter::AddRaftVoterRequestListener;
-use millrace::protocol::messages::update_features::UpdateFeaturesRequestFeatureUpdate;
-use millrace::protocol::messages::{
-    AddRaftVoterRequest, RemoveRaftVoterRequest, UnregisterControllerRequest, UpdateFeaturesRequest,
-};
 use millrace_client::blocking_client::BlockingClient;
 use millrace_client::request_error::{RequestError, check_error_code};
-use millrace_engine::metadata::features::KRAFT_VERSION;
-use millrace_engine::record::control::{Voter, VoterKey};
-use millrace_engine::types::NodeId;
+use millrace_formats::record::control::{Voter, VoterKey};
+use millrace_formats::types::NodeId;
+use millrace_metadata::features::KRAFT_VERSION;
+use millrace_protocol::messages::add_raft_voter::AddRaftVoterRequestListener;
+use millrace_protocol::messages::update_features::UpdateFeaturesRequestFeatureUpdate;
+use millrace_protocol::messages::{
+    AddRaftVoterRequest, RemoveRaftVoterRequest, UnregisterControllerRequest, UpdateFeaturesRequest,
+};
 
 /// Less than the timeout of the client, so that the leader can say why it has given up.
 const TIMEOUT_MS: i32 = 15_000;
@@ -78,7 +78,7 @@ pub(super) fn hand_back(client: &mut BlockingClient, voter: &Voter) -> Result<()
     let response = client.request(&millrace_controller::hand_back_request(voter.clone()))?;
     // Most refusals pass, for example when the leader changes. The last one is shown if they do not.
     millrace_controller::move_result(&response).or_else(|reason| {
-        let code = millrace::protocol::ErrorCode::RequestTimedOut.code();
+        let code = millrace_protocol::ErrorCode::RequestTimedOut.code();
         check_error_code("handing the quorum back", code, Some(&reason.to_string().into()))
     })
 }

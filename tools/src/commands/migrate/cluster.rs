@@ -2,24 +2,24 @@
 
 use std::collections::BTreeSet;
 
-use millrace::config::describe::ConfigSource;
-use millrace::protocol::ErrorCode;
-use millrace::protocol::messages::{
-    DescribeAclsRequest, DescribeClientQuotasRequest, ListConfigResourcesRequest,
-};
 use millrace_admin::configs::{self, ConfigKind};
 use millrace_admin::findings::{Report, Severity};
 use millrace_admin::survey::Survey;
 use millrace_client::request_error::{RequestError, check_error_code};
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::bootstrap::unsupported_features;
-use millrace_engine::metadata::configs::ResourceKind;
-use millrace_engine::metadata::features::METADATA_VERSION;
-use millrace_engine::metadata::group_config::STREAMS_ASSIGNOR;
-use millrace_engine::metadata::image_builder::ImageBuilder;
-use millrace_engine::metadata::record::{FeatureLevel, MetadataRecord};
-use millrace_engine::metadata::support::{Refusal, assignor_refusal};
-use millrace_engine::types::NodeId;
+use millrace_config::describe::ConfigSource;
+use millrace_formats::types::NodeId;
+use millrace_metadata::MetadataImage;
+use millrace_metadata::bootstrap::unsupported_features;
+use millrace_metadata::configs::ResourceKind;
+use millrace_metadata::features::METADATA_VERSION;
+use millrace_metadata::group_config::STREAMS_ASSIGNOR;
+use millrace_metadata::image_builder::ImageBuilder;
+use millrace_metadata::record::{FeatureLevel, MetadataRecord};
+use millrace_metadata::support::{Refusal, assignor_refusal};
+use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::{
+    DescribeAclsRequest, DescribeClientQuotasRequest, ListConfigResourcesRequest,
+};
 
 use super::CLUSTER;
 use crate::commands::features;

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use millrace::config::BrokerConfig;
-use millrace::config::definitions::{self, Status};
-use millrace::config::dynamic::ServerProperties;
 use millrace_admin::findings::{Report, Severity};
-use millrace_engine::metadata::broker_config::{BrokerOverrides, DynamicBrokerConfig};
-use millrace_engine::metadata::configs::ConfigMap;
+use millrace_config::BrokerConfig;
+use millrace_config::definitions::{self, Status};
+use millrace_config::dynamic::ServerProperties;
+use millrace_metadata::broker_config::{BrokerOverrides, DynamicBrokerConfig};
+use millrace_metadata::configs::ConfigMap;
 
 use super::node::{Described, Values, placeholder};
 

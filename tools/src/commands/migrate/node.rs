@@ -5,19 +5,19 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use millrace::config::controller::QUORUM_ENABLE;
-use millrace::config::describe::ConfigSource;
-use millrace::config::{
-    self, BrokerConfig, HostEnvironment, Level, Problem, definitions, properties,
-};
-use millrace::launch::LaunchError;
-use millrace::sasl::Mechanism;
-use millrace::user_file::{self, FileFormat};
 use millrace_admin::configs::ConfigEntries;
 use millrace_admin::findings::{Report, Severity};
+use millrace_config::controller::QUORUM_ENABLE;
+use millrace_config::describe::ConfigSource;
+use millrace_config::storage::misplaced_metadata_log;
+use millrace_config::{
+    self as config, BrokerConfig, HostEnvironment, Level, Problem, definitions, properties,
+};
 use millrace_engine::boot::{BootError, METADATA_DIR};
-use millrace_engine::metadata::support::Refusal;
-use millrace_engine::types::NodeId;
+use millrace_formats::types::NodeId;
+use millrace_formats::user_file::{self, FileFormat};
+use millrace_metadata::support::Refusal;
+use millrace_security::sasl::Mechanism;
 
 use super::SETTINGS;
 use super::cluster::Facts;
@@ -343,7 +343,7 @@ impl NodeSettings {
         {
             if is_single && dir != first {
                 let (found, expected) = (dir.join(METADATA_DIR), first.join(METADATA_DIR));
-                add(Severity::Refused, LaunchError::MetadataLogDir { found, expected }.to_string());
+                add(Severity::Refused, misplaced_metadata_log(&found, &expected));
             } else if config.controller.is_none() && others.iter().any(|it| it == dir) {
                 let (found, first) = (dir.to_owned(), first.clone());
                 let error = BootError::MetadataLogNotInFirstDirectory { found, first };

@@ -1,16 +1,16 @@
 //! The settings and the replicas of topics.
 
-use millrace::config::describe::ConfigSource;
 use millrace_admin::configs::{ConfigEntries, config_value};
 use millrace_admin::findings::{Report, Severity};
 use millrace_admin::survey::Survey;
-use millrace_engine::limits::BATCH_BYTES_MAX;
-use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::configs::ResourceKind;
-use millrace_engine::metadata::image_builder::ImageBuilder;
-use millrace_engine::metadata::record::{Config, MetadataRecord};
-use millrace_engine::metadata::support::table::{self, Handling, Kind};
-use millrace_engine::metadata::support::{is_tiered, topic_refusal};
+use millrace_base::limits::BATCH_BYTES_MAX;
+use millrace_config::describe::ConfigSource;
+use millrace_metadata::MetadataImage;
+use millrace_metadata::configs::ResourceKind;
+use millrace_metadata::image_builder::ImageBuilder;
+use millrace_metadata::record::{Config, MetadataRecord};
+use millrace_metadata::support::table::{self, Handling, Kind};
+use millrace_metadata::support::{is_tiered, topic_refusal};
 
 const TOPICS: &str = "topics";
 /// It has no effect on a broker, but controllers of both products honour it.
@@ -76,7 +76,7 @@ fn check_topic(topic: &str, entries: &ConfigEntries, report: &mut Report) -> boo
 
 #[cfg(test)]
 mod tests {
-    use millrace::protocol::messages::describe_configs::DescribeConfigsResponseConfig;
+    use millrace_protocol::messages::describe_configs::DescribeConfigsResponseConfig;
 
     use super::*;
 

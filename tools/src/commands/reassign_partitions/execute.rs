@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::process::ExitCode;
 
-use millrace::protocol::ErrorCode;
 use millrace_admin::admin::Admin;
 use millrace_admin::reassignment::planner::{Refusal, State};
 use millrace_admin::reassignment::requests::{
@@ -14,7 +13,8 @@ use millrace_admin::reassignment::snapshot::{Permission, Snapshot, room_in};
 use millrace_admin::text::{join, plural, show_bytes};
 use millrace_client::partition::NamedPartition;
 use millrace_client::request_error::RequestError;
-use millrace_engine::types::NodeId;
+use millrace_formats::types::NodeId;
+use millrace_protocol::ErrorCode;
 
 use super::plan_file::Plan;
 use super::{

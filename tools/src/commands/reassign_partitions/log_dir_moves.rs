@@ -4,11 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use millrace::protocol::ErrorCode;
-use millrace::protocol::messages::AlterReplicaLogDirsRequest;
-use millrace::protocol::messages::alter_replica_log_dirs::{
-    AlterReplicaLogDirsRequestDir, AlterReplicaLogDirsRequestTopic,
-};
 use millrace_admin::admin::Admin;
 use millrace_admin::reassignment::snapshot::{dirs_of, is_stopped};
 use millrace_admin::text::{join, plural};
@@ -16,7 +11,12 @@ use millrace_client::clock::{now, sleep};
 use millrace_client::error_code;
 use millrace_client::partition::{NamedPartition, by_topic};
 use millrace_client::request_error::RequestError;
-use millrace_engine::types::NodeId;
+use millrace_formats::types::NodeId;
+use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::AlterReplicaLogDirsRequest;
+use millrace_protocol::messages::alter_replica_log_dirs::{
+    AlterReplicaLogDirsRequestDir, AlterReplicaLogDirsRequestTopic,
+};
 use serde::Serialize;
 use serde_json::json;
 

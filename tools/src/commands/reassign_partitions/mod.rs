@@ -11,7 +11,6 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{ArgGroup, Args};
-use millrace::protocol::ErrorCode;
 use millrace_admin::admin::Admin;
 use millrace_admin::reassignment::planner::{self, Goal, Overrides, State};
 use millrace_admin::reassignment::requests;
@@ -19,7 +18,8 @@ use millrace_admin::reassignment::snapshot::{self, Snapshot};
 use millrace_admin::text::join;
 use millrace_client::partition::NamedPartition;
 use millrace_client::request_error::RequestError;
-use millrace_engine::text::escape::escape_utf16;
+use millrace_formats::text::escape::escape_utf16;
+use millrace_protocol::ErrorCode;
 use serde_json::json;
 
 use self::plan_file::{Plan, bracketed, duplicates};

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use millrace_admin::text::join;
 use millrace_client::partition::NamedPartition;
-use millrace_engine::types::NodeId;
+use millrace_formats::types::NodeId;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::io::Write;
 use std::process::ExitCode;
 
-use millrace::protocol::ErrorCode;
 use millrace_admin::admin::Admin;
 use millrace_admin::reassignment::requests::{self, LOG_DIR_RATE, RATES, THROTTLED_REPLICAS};
 use millrace_admin::reassignment::snapshot;
 use millrace_admin::text::{join, plural};
 use millrace_client::partition::NamedPartition;
-use millrace_engine::types::NodeId;
+use millrace_formats::types::NodeId;
+use millrace_protocol::ErrorCode;
 use serde_json::json;
 
 use super::log_dir_moves::{self, Location};

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use clap::{ArgGroup, Args, value_parser};
 use millrace_admin::reassignment::planner::Goal;
 use millrace_admin::rebalance::{DEFAULT_MAX_MOVES, MAX_MOVES_LIMIT, RATE_MIN, Task};
-use millrace_engine::types::NodeId;
+use millrace_formats::types::NodeId;
 
 use super::run;
 use crate::commands::connection::ConnectionArgs;

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
-use millrace::protocol::messages::delete_share_group_offsets::{
-    DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsRequestTopic,
-};
 use millrace_client::cluster::Cluster;
 use millrace_client::request_error::{RequestError, check_error_code};
+use millrace_protocol::messages::delete_share_group_offsets::{
+    DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsRequestTopic,
+};
 use serde_json::json;
 
 use super::TYPE;

@@ -9,7 +9,7 @@ use millrace_client::cluster::Cluster;
 use millrace_client::partition::NamedPartition;
 use millrace_client::request_error::RequestError;
 use millrace_client::share::ShareOffset;
-use millrace_engine::text::escape::escape;
+use millrace_formats::text::escape::escape;
 use serde_json::{Value, json};
 
 use crate::commands::consumer_groups::args::{DescribePlan, GroupView};

@@ -6,12 +6,12 @@ mod describe;
 use std::process::ExitCode;
 
 use clap::{ArgGroup, Args};
-use millrace::protocol::ErrorCode;
 use millrace_admin::groups::GroupKind;
 use millrace_client::cluster::Cluster;
 use millrace_client::partition::NamedPartition;
 use millrace_client::request_error::RequestError;
-use millrace_engine::codec::Str;
+use millrace_formats::codec::Str;
+use millrace_protocol::ErrorCode;
 
 use self::describe::{describe_group, progress};
 use super::consumer_groups::args::{Action, CommonArgs};

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::path::Path;
 
-use millrace::user_file::{self, FileFormat};
+use millrace_formats::user_file::{self, FileFormat};
 
 use crate::commands::error::{CommandError, invalid};
 

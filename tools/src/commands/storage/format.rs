@@ -5,19 +5,19 @@ use std::io;
 use std::path::Path;
 
 use clap::Args;
-use millrace::config::initial_users;
-use millrace::config::storage::StorageConfig;
 use millrace_client::clock::unix_ms;
+use millrace_config::initial_users;
+use millrace_config::storage::StorageConfig;
 use millrace_engine::boot::lock::DirLock;
 use millrace_engine::boot::refused_node::REFUSAL_FILE;
 use millrace_engine::boot::{METADATA_DIR, replace_file};
 use millrace_engine::log::meta_properties::{META_PROPERTIES, MetaProperties};
-use millrace_engine::metadata::bootstrap::{self, BOOTSTRAP_FILE};
-use millrace_engine::metadata::features::{KRAFT_VERSION, METADATA_VERSION};
-use millrace_engine::metadata::record::{FeatureLevel, MetadataRecord};
-use millrace_engine::metadata::snapshot::SnapshotId;
-use millrace_engine::record::control::{ControlRecord, Voter, VoterKey};
-use millrace_engine::types::Uuid;
+use millrace_formats::record::control::{ControlRecord, Voter, VoterKey};
+use millrace_formats::types::Uuid;
+use millrace_metadata::bootstrap::{self, BOOTSTRAP_FILE};
+use millrace_metadata::features::{KRAFT_VERSION, METADATA_VERSION};
+use millrace_metadata::record::{FeatureLevel, MetadataRecord};
+use millrace_metadata::snapshot::SnapshotId;
 use serde_json::json;
 
 use super::release::{self, Release, SCRAM_LEVEL};

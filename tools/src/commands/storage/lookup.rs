@@ -1,8 +1,8 @@
 //! The subcommands that `kafka-storage` and `kafka-features` share. They need no cluster.
 
 use clap::Subcommand;
-use millrace_engine::metadata::bootstrap::INITIAL_METADATA_VERSION;
-use millrace_engine::metadata::features::{METADATA_VERSION, METADATA_VERSION_MAX};
+use millrace_metadata::bootstrap::INITIAL_METADATA_VERSION;
+use millrace_metadata::features::{METADATA_VERSION, METADATA_VERSION_MAX};
 use serde_json::{Value, json};
 
 use super::release::{default_levels, dependency, name_of, parse_feature, parse_release};

@@ -15,13 +15,13 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use millrace::config::ConfigErrors;
-use millrace::config::storage::StorageConfig;
 use millrace_client::clock::unix_ms;
+use millrace_config::ConfigErrors;
+use millrace_config::storage::StorageConfig;
 use millrace_engine::log::meta_properties::{META_PROPERTIES, MetaProperties};
-use millrace_engine::record::control::VoterEndpoint;
-use millrace_tools::directory::random_uuid;
-use millrace_tools::quorum_recovery::{self, Survivor};
+use millrace_formats::record::control::VoterEndpoint;
+use millrace_offline::directory::random_uuid;
+use millrace_offline::quorum_recovery::{self, Survivor};
 use serde_json::json;
 
 use super::error::{CommandError, invalid};

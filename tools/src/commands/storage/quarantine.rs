@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use millrace_tools::quarantine::adopt::{self, Request};
-use millrace_tools::quarantine::{self, Quarantined};
+use millrace_offline::quarantine::adopt::{self, Request};
+use millrace_offline::quarantine::{self, Quarantined};
 use serde_json::json;
 
 use super::{ConfigArg, load_config};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use millrace_engine::metadata::bootstrap::{INITIAL_METADATA_VERSION, SUPPORTED_FEATURES};
-use millrace_engine::metadata::features::{
+use millrace_metadata::bootstrap::{INITIAL_METADATA_VERSION, SUPPORTED_FEATURES};
+use millrace_metadata::features::{
     ELR_VERSION, GROUP_VERSION, KRAFT_VERSION, METADATA_VERSION, METADATA_VERSION_MAX,
     METADATA_VERSION_MIN, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_VERSION,
 };

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 
 use clap::Args;
 use futures_lite::future::block_on;
-use millrace::config::{HostEnvironment, load_file};
 use millrace_client::clock::unix_ms;
-use millrace_engine::types::Uuid;
-use millrace_tools::bucket_restore::report::Report;
-use millrace_tools::bucket_restore::{Options, Restore};
+use millrace_config::{HostEnvironment, load_file};
+use millrace_formats::types::Uuid;
+use millrace_offline::bucket_restore::report::Report;
+use millrace_offline::bucket_restore::{Options, Restore};
 
 use super::{ConfigArg, config_error};
 use crate::commands::error::{CommandError, invalid, print_error};

@@ -2,10 +2,10 @@
 
 use clap::Args;
 use futures_lite::future::block_on;
-use millrace::config::{HostEnvironment, load_file};
 use millrace_client::clock::unix_ms;
+use millrace_config::{HostEnvironment, load_file};
+use millrace_offline::take_over::TakeOver;
 use millrace_tiering::holder::Claim;
-use millrace_tools::take_over::TakeOver;
 use serde_json::json;
 
 use super::{ConfigArg, config_error};

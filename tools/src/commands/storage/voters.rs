@@ -1,7 +1,7 @@
 //! The value of `--initial-controllers`.
 
-use millrace_engine::record::control::{Voter, VoterEndpoint, VoterKey};
-use millrace_engine::types::Uuid;
+use millrace_formats::record::control::{Voter, VoterEndpoint, VoterKey};
+use millrace_formats::types::Uuid;
 
 use crate::commands::error::{CommandError, invalid};
 use crate::commands::java_values::parse_uuid;

@@ -2,14 +2,14 @@
 
 use std::iter::{once, repeat_n};
 
-use millrace::protocol::messages::streams_group_describe::StreamsGroupDescribeResponseAssignment as Assignment;
-use millrace::protocol::messages::streams_group_heartbeat::StreamsTaskIds;
 use millrace_admin::groups::MemberDescription;
 use millrace_admin::groups::streams::{Group, describe_group, readers, roles, tasks};
 use millrace_admin::reset::look_up;
 use millrace_client::admin::OffsetSpec;
 use millrace_client::cluster::Cluster;
 use millrace_client::request_error::RequestError;
+use millrace_protocol::messages::streams_group_describe::StreamsGroupDescribeResponseAssignment as Assignment;
+use millrace_protocol::messages::streams_group_heartbeat::StreamsTaskIds;
 use serde_json::{Value, json};
 
 use crate::commands::consumer_groups::args::{DescribePlan, GroupView};

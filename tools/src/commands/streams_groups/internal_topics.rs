@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millrace::protocol::ErrorCode;
 use millrace_admin::groups::streams::{describe_group, source_topics, subtopologies};
 use millrace_client::cluster::Cluster;
+use millrace_protocol::ErrorCode;
 use serde_json::json;
 
 use super::StreamsGroupsArgs;

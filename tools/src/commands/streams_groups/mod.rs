@@ -13,8 +13,8 @@ use millrace_admin::groups::streams::{committed_inputs, describe_group};
 use millrace_client::cluster::Cluster;
 use millrace_client::partition::NamedPartition;
 use millrace_client::request_error::RequestError;
-use millrace_engine::codec::Str;
-use millrace_engine::text::escape::escape;
+use millrace_formats::codec::Str;
+use millrace_formats::text::escape::escape;
 
 use super::consumer_groups::args::{Action, CommonArgs};
 use super::consumer_groups::reset::{Scope, selected_partitions};

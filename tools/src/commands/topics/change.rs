@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::io::Write;
 use std::time::Duration;
 
-use millrace::protocol::ErrorCode;
-use millrace::protocol::messages::create_partitions::{
-    CreatePartitionsRequest, CreatePartitionsRequestAssignment, CreatePartitionsRequestTopic,
-};
 use millrace_client::admin::CONTROLLER_TIMEOUT_MS;
 use millrace_client::cluster::Cluster;
 use millrace_client::metadata::TopicSelection;
 use millrace_client::request_error::{RequestError, check_error_code};
+use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::create_partitions::{
+    CreatePartitionsRequest, CreatePartitionsRequestAssignment, CreatePartitionsRequestTopic,
+};
 
 use super::TopicsArgs;
 use crate::commands::error::{CommandError, invalid};

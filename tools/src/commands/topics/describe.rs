@@ -4,20 +4,20 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 use clap::Args;
-use millrace::protocol::ErrorCode;
-use millrace::protocol::messages::describe_configs::DescribeConfigsResponseConfig;
-use millrace::protocol::messages::describe_topic_partitions::{
-    DescribeTopicPartitionsRequest, DescribeTopicPartitionsRequestCursor,
-    DescribeTopicPartitionsRequestTopic, DescribeTopicPartitionsResponsePartition,
-};
-use millrace::protocol::messages::metadata::{MetadataResponsePartition, MetadataResponseTopic};
 use millrace_admin::reassignment::requests::{self, Reassignment, Reassignments};
 use millrace_client::admin::ConfigResource;
 use millrace_client::blocking_client::BlockingClient;
 use millrace_client::cluster::Cluster;
 use millrace_client::partition::NamedPartition;
 use millrace_client::request_error::RequestError;
-use millrace_engine::text::escape::escape;
+use millrace_formats::text::escape::escape;
+use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::describe_configs::DescribeConfigsResponseConfig;
+use millrace_protocol::messages::describe_topic_partitions::{
+    DescribeTopicPartitionsRequest, DescribeTopicPartitionsRequestCursor,
+    DescribeTopicPartitionsRequestTopic, DescribeTopicPartitionsResponsePartition,
+};
+use millrace_protocol::messages::metadata::{MetadataResponsePartition, MetadataResponseTopic};
 use serde_json::{Value, json};
 
 use super::TopicsArgs;

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use clap::{ArgGroup, Args};
 use millrace_client::cluster::Cluster;
 use millrace_client::metadata::TopicSelection;
-use millrace_engine::text::escape::escape;
+use millrace_formats::text::escape::escape;
 
 use super::connection::{ADMIN_CLIENT_ID, ConnectionArgs, REQUEST_TIMEOUT};
 use super::error::{CommandError, invalid, message, print_warning};

@@ -5,15 +5,15 @@ mod views;
 use std::process::ExitCode;
 
 use clap::{ArgAction, Args, Subcommand};
-use millrace::protocol::messages::ListTransactionsRequest;
-use millrace::protocol::messages::write_txn_markers::WriteTxnMarkersRequestMarker;
 use millrace_admin::fan_out::{find_leaders, unknown_broker};
 use millrace_admin::transactions::hanging;
 use millrace_admin::transactions::requests::{self, Producer};
 use millrace_client::cluster::Cluster;
 use millrace_client::metadata::TopicSelection;
 use millrace_client::partition::NamedPartition;
-use millrace_engine::types::NodeId;
+use millrace_formats::types::NodeId;
+use millrace_protocol::messages::ListTransactionsRequest;
+use millrace_protocol::messages::write_txn_markers::WriteTxnMarkersRequestMarker;
 use serde_json::json;
 
 use super::connection::ConnectionArgs;

@@ -6,7 +6,7 @@ use std::io;
 use millrace_admin::transactions::hanging::HangingTransaction;
 use millrace_admin::transactions::requests::{Listing, Producer, Transaction, partitions_of};
 use millrace_client::clock::unix_ms;
-use millrace_engine::types::NodeId;
+use millrace_formats::types::NodeId;
 use serde_json::{Map, Value, json};
 
 use super::MS_PER_MINUTE;

@@ -2,12 +2,14 @@
 
 use std::collections::VecDeque;
 
-use super::{CommitMessage, Logged, Part, Reclaim};
-use crate::limits::{
+use millrace_base::inject_fault;
+use millrace_base::limits::{
     PIPELINED_PART_BYTES_MAX, PIPELINED_PARTS_MAX, SHARED_WAL_RETRY_MS_MAX, SHARED_WAL_RETRY_MS_MIN,
 };
+use millrace_formats::types::{Nanos, Offset, ShardId, TopicPartition};
+
+use super::{CommitMessage, Logged, Part, Reclaim};
 use crate::shard::event::Effect;
-use crate::types::{Nanos, Offset, ShardId, TopicPartition};
 use crate::wal::allocator::Wal;
 use crate::wal::part::EntryPart;
 
@@ -68,7 +70,8 @@ impl Guest {
     /// their way, appends wait instead, so that they can become large enough for a direct write.
     pub fn may_pipeline(&self) -> bool {
         self.sent.len() < PIPELINED_PARTS_MAX
-            && self.sent.iter().map(|(_, bytes)| bytes).sum::<u64>() < PIPELINED_PART_BYTES_MAX
+            && self.sent.iter().map(|(_, bytes)| bytes).sum::<u64>()
+                < PIPELINED_PART_BYTES_MAX.get()
     }
 
     pub fn send(
@@ -95,9 +98,10 @@ impl Guest {
     /// Takes the parts that have this result.
     pub fn on_logged(&mut self, now: Nanos, logged: Logged, wal: &mut Wal) -> LogEnds {
         if logged.is_crowded && self.is_welcome(now) {
-            let is_repeated = now.ms_since(self.retry_at) < SHARED_WAL_RETRY_MS_MAX;
+            let is_repeated = now.ms_since(self.retry_at) < SHARED_WAL_RETRY_MS_MAX.get();
             let doubled = if is_repeated { 2 * self.retry_ms } else { 0 };
-            self.retry_ms = doubled.clamp(SHARED_WAL_RETRY_MS_MIN, SHARED_WAL_RETRY_MS_MAX);
+            self.retry_ms =
+                doubled.clamp(SHARED_WAL_RETRY_MS_MIN.get(), SHARED_WAL_RETRY_MS_MAX.get());
             self.retry_at = now.plus_ms(self.retry_ms);
         }
         if !inject_fault!(UnorderedSharedWal) {

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use millrace_base::limits::{CROWDED_RECLAIM_FLUSHES, URGENT_RECLAIM_FLUSHES, WAL_ENTRY_BYTES_MAX};
+use millrace_formats::types::{Nanos, ShardId};
+
 use super::{CommitMessage, Logged, Part, Reclaim};
-use crate::limits::{CROWDED_RECLAIM_FLUSHES, URGENT_RECLAIM_FLUSHES, WAL_ENTRY_BYTES_MAX};
 use crate::shard::event::Effect;
-use crate::types::{Nanos, ShardId};
 use crate::wal::allocator::{Wal, WalPosition};
 use crate::wal::entry::{EntryBuilder, EntrySize};
 use crate::wal::part::EntryPart;
@@ -59,7 +60,7 @@ impl Host {
             let larger = part.records.added_to(size);
             let is_possible = !follows_gap && wal.can_continue_after(part.after_sequence);
             // A refusal must not overtake the result of an earlier part.
-            let must_wait = !is_possible || larger.bytes() > WAL_ENTRY_BYTES_MAX / 2;
+            let must_wait = !is_possible || larger.bytes() > WAL_ENTRY_BYTES_MAX.get() / 2;
             if must_wait && !self.chosen.is_empty() {
                 self.waiting.push_front((guest, part));
                 break;

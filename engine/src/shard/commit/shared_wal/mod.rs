@@ -10,9 +10,10 @@
 pub(super) mod guest;
 pub(super) mod host;
 
+use millrace_formats::types::Nanos;
+
 use super::policy::{Policy, Work};
 use super::turns::TurnClaim;
-use crate::types::Nanos;
 use crate::wal::part::EntryPart;
 
 /// What the shards of a log directory tell each other about commits. Messages from one shard to another stay in order.

@@ -4,15 +4,14 @@ use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
 
 use bytes::Bytes;
+use millrace_formats::types::Nanos;
+use millrace_io::memory::discardable::{DiscardableBlock, EmptyBlock};
 
 use super::{BlockKey, Entry, ReadCache, report_lack_of_memory};
-use crate::io::Env;
-use crate::memory::discardable::{DiscardableBlock, EmptyBlock};
 use crate::shard::event::WrittenRange;
 use crate::storage::limits::{
     READ_CACHE_LOSS_PAUSE_MS, READ_CACHE_UNREAD_AGE_MS, READ_CACHE_WANTED_MS,
 };
-use crate::types::Nanos;
 
 /// The blocks that came from appends.
 pub(super) struct WrittenBlocks {
@@ -61,7 +60,7 @@ fn split_off(slices: &mut VecDeque<Bytes>, mut len: usize) -> Option<Vec<Bytes>>
     Some(first)
 }
 
-impl<E: Env> ReadCache<E> {
+impl ReadCache {
     /// Caches the whole blocks of a range, as far as the background thread keeps up.
     pub fn add_written(self: &Rc<Self>, incarnation: u64, range: WrittenRange) {
         let WrittenRange { segment, position, slices, has_readers, .. } = range;

@@ -1,13 +1,12 @@
 //! Finds the partition that gets dead letters, and appends to it on this broker or another one.
 
 use bytes::Bytes;
-use millrace_engine::io::Env;
-use millrace_engine::limits::BATCH_BYTES_MAX;
-use millrace_engine::metadata::controller::call::NewTopic;
-use millrace_engine::metadata::controller::topic_name;
-use millrace_engine::metadata::topics::NO_LEADER;
-use millrace_engine::topic_config::TopicConfig;
-use millrace_engine::types::TopicPartition;
+use millrace_base::limits::BATCH_BYTES_MAX;
+use millrace_formats::types::TopicPartition;
+use millrace_metadata::controller::call::NewTopic;
+use millrace_metadata::controller::topic_name;
+use millrace_metadata::topic_config::TopicConfig;
+use millrace_metadata::topics::NO_LEADER;
 
 use crate::api::leader::Leader;
 use crate::api::{Broker, auto_create};
@@ -24,8 +23,8 @@ pub(super) struct Destination {
 
 impl Destination {
     /// Applies Kafka's rules to the topic `name`, and creates it if they allow that. The error says how to meet them.
-    pub(super) async fn find<E: Env>(
-        broker: &Broker<E>,
+    pub(super) async fn find(
+        broker: &Broker,
         name: &str,
         source_partition: i32,
     ) -> Result<Self, String> {
@@ -65,7 +64,7 @@ impl Destination {
     }
 
     /// Appends a batch, and waits until all in-sync replicas have it.
-    pub(super) async fn append<E: Env>(&self, broker: &Broker<E>, records: Bytes) -> ErrorCode {
+    pub(super) async fn append(&self, broker: &Broker, records: Bytes) -> ErrorCode {
         match Leader::of(broker, &broker.share.leaders, self.partition) {
             Ok(leader) => ErrorCode::from_result(leader.append(records).await),
             Err(error) => error,

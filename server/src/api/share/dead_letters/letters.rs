@@ -4,14 +4,14 @@ use std::iter::Peekable;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_engine::record::batch::BatchHeader;
-use millrace_engine::record::batches::RecordBatch;
-use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
-use millrace_engine::record::layout::HEADER_BYTES;
-use millrace_engine::record::records::Record;
-use millrace_engine::share::partition::FailedRecords;
-use millrace_engine::share::state::ShareKey;
-use millrace_engine::types::{Offset, TimestampMs};
+use millrace_coordinators::share::partition::FailedRecords;
+use millrace_coordinators::share::state::ShareKey;
+use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::record::batches::RecordBatch;
+use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
+use millrace_formats::record::layout::HEADER_BYTES;
+use millrace_formats::record::records::Record;
+use millrace_formats::types::{Offset, TimestampMs};
 
 /// The size of a read, and of a batch with more than one dead letter. Bytes.
 pub(super) const FILL_BYTES: usize = 1024 * 1024;
@@ -161,10 +161,10 @@ impl<'a, I: Iterator<Item = (Offset, &'a FailedRecords)>> LetterWriter<'a, I> {
 
 #[cfg(test)]
 mod tests {
-    use millrace_engine::record::batches::RecordBatches;
-    use millrace_engine::record::compression::{CompressionType, compress};
-    use millrace_engine::record::layout::PREFIX_BYTES;
-    use millrace_engine::types::{TopicPartition, Uuid};
+    use millrace_formats::record::batches::RecordBatches;
+    use millrace_formats::record::compression::{CompressionType, compress};
+    use millrace_formats::record::layout::PREFIX_BYTES;
+    use millrace_formats::types::{TopicPartition, Uuid};
 
     use super::*;
 

@@ -2,12 +2,12 @@
 
 use std::cell::RefCell;
 
-use millrace_engine::codec::{Frame, Message};
-use millrace_engine::metadata::image_builder::ImageBuilder;
-use millrace_engine::metadata::record::Config;
-use millrace_engine::record::batches::RecordBatches;
-use millrace_engine::record::builder::{BatchOptions, single_record};
 use millrace_engine::shard::call::AppendItem;
+use millrace_formats::codec::{Frame, Message};
+use millrace_formats::record::batches::RecordBatches;
+use millrace_formats::record::builder::{BatchOptions, single_record};
+use millrace_metadata::image_builder::ImageBuilder;
+use millrace_metadata::record::Config;
 
 use super::*;
 use crate::api::simulated_broker::Client;

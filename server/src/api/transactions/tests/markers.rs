@@ -1,10 +1,10 @@
 //! WriteTxnMarkers, the delivery of markers, and what monitoring sees of them.
 
+use ErrorCode::{InvalidProducerEpoch, TransactionCoordinatorFenced, UnknownTopicOrPartition};
 use millrace_engine::shard::inventory::{CountMarkers, ListPartitions};
-use millrace_engine::types::TopicPartition;
+use millrace_formats::types::TopicPartition;
 
 use super::*;
-use ErrorCode::{InvalidProducerEpoch, TransactionCoordinatorFenced, UnknownTopicOrPartition};
 
 const OK: ErrorCode = ErrorCode::None;
 

@@ -9,8 +9,7 @@ use std::future::Future;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use millrace_engine::io::Env;
-use millrace_engine::record::builder::{BatchOptions, single_record};
+use millrace_formats::record::builder::{BatchOptions, single_record};
 
 use crate::api::deliver_markers;
 use crate::api::simulated_broker::{self, Client};

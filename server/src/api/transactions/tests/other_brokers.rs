@@ -6,10 +6,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use futures_lite::future::zip;
-use millrace_engine::codec::{Frame, Message, Reader};
-use millrace_engine::coordinator::{Markers, ProducerIdAndEpoch};
-use millrace_engine::io::sim::SimEnv;
-use millrace_engine::record::control::EndTransactionMarker;
+use millrace_coordinators::coordinator::{Markers, ProducerIdAndEpoch};
+use millrace_formats::codec::{Frame, Message, Reader};
+use millrace_formats::record::control::EndTransactionMarker;
+use millrace_io::Env;
 
 use super::super::marker_delivery::attempt;
 use super::*;
@@ -76,7 +76,7 @@ impl OtherBroker {
 }
 
 /// The other broker leads [`TOPIC`] and coordinates all transactions. This one leads [`OTHER_TOPIC`].
-async fn start(env: &SimEnv, properties: &str) -> (Client, Rc<OtherBroker>) {
+async fn start(env: &Env, properties: &str) -> (Client, Rc<OtherBroker>) {
     let other = Rc::new(OtherBroker::default());
     let node = Rc::clone(&other);
     let address = start_node(env, move |header, body| node.answer(header, body)).await;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use millrace_engine::io::sim::SimEnv;
+use millrace_io::Env;
 
 use super::*;
 use crate::launch::{ControllerTemplate, RunningController};
@@ -10,7 +10,7 @@ use crate::launch::{ControllerTemplate, RunningController};
 const LEADER: &str = "127.0.0.1:9093";
 
 /// Starts a controller whose first users are `node`, and `admin` with this password.
-async fn start(env: &SimEnv, id: i32, address: &str, password: &str) -> RunningController<SimEnv> {
+async fn start(env: &Env, id: i32, address: &str, password: &str) -> RunningController {
     let text = format!(
         "process.roles=controller\nnode.id={id}\nlog.dirs=/controller-{id}\ncontroller.listener.names=C\nlisteners=C://{address}\n\
          controller.quorum.voters=1@{LEADER}\nlistener.security.protocol.map=C:SASL_PLAINTEXT\n\
@@ -19,15 +19,15 @@ async fn start(env: &SimEnv, id: i32, address: &str, password: &str) -> RunningC
          username=\"node\" password=\"n\";\n\
          millrace.initial.scram.credentials=SCRAM-SHA-256=[name=node,password=n],SCRAM-SHA-256=[name=admin,password={password}]\n"
     );
-    let host = crate::config::HostEnvironment { cores: 1, host_name: None };
-    let config = Arc::new(crate::config::load(text.as_bytes(), &[], &host).unwrap().config);
+    let host = millrace_config::HostEnvironment { cores: 1, host_name: None };
+    let config = Arc::new(millrace_config::load(text.as_bytes(), &[], &host).unwrap().config);
     let addresses = vec![("C".to_owned(), address.parse().unwrap())];
     let template = ControllerTemplate::new(config, addresses, u32::MAX).unwrap();
     let settings = template.quorum_settings();
     template.start(env.clone(), settings).await.unwrap()
 }
 
-async fn log_in(env: &SimEnv, password: &str) -> Wire {
+async fn log_in(env: &Env, password: &str) -> Wire {
     let mut wire = Wire::connect(env).await;
     wire.log_in(&scram(Sha256, "admin", password)).await.unwrap();
     wire

@@ -1,7 +1,7 @@
 //! Users of PLAIN whose names Java reads in another form.
 
-use millrace_engine::metadata::acl::{ALL, ALLOW, CLUSTER_NAME, DENY, LITERAL};
-use millrace_engine::metadata::quota_kind::QuotaKind;
+use millrace_metadata::acl::{ALL, ALLOW, CLUSTER_NAME, DENY, LITERAL};
+use millrace_metadata::quota_kind::QuotaKind;
 
 use super::super::quotas::produce_request;
 use super::*;

@@ -2,9 +2,10 @@
 
 use std::fs;
 
+use millrace_config::{HostEnvironment, load_file};
+
 use super::*;
 use crate::cluster::login_trial::{Answer, after_restart, try_logins};
-use crate::config::{HostEnvironment, load_file};
 
 const NODE: &str = "process.roles=broker\nnode.id=4\ncontroller.quorum.voters=1@127.0.0.1:9093
 controller.listener.names=C\nlistener.security.protocol.map=PLAINTEXT:PLAINTEXT,C:SASL_PLAINTEXT

@@ -1,0 +1,237 @@
+//! [`Env`](crate::Env) over a shard's io_uring or epoll.
+
+use std::future::Future;
+use std::io;
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use bytes::Bytes;
+use millrace_formats::types::{Nanos, ShardId, TimestampMs};
+
+use super::blocking::{BlockingThread, ThreadPriority};
+use super::core::Ring;
+use super::file::RingFile;
+use super::file_system::FileSystem;
+use super::options::RingOptions;
+use super::reactor::{spawn, submit_early};
+use super::waiting::WaitingThreads;
+use super::{sys, whole_flush};
+use crate::clock::monotonic;
+use crate::file::{DirEntry, OpenMode};
+use crate::memory::Pool;
+use crate::shortage::Shortages;
+use crate::timers::Sleep;
+use crate::wake::{Pause, Wake};
+
+struct Inner {
+    shard: ShardId,
+    ring: Ring,
+    pool: Arc<Pool>,
+    file_system: FileSystem,
+    /// Only for file operations.
+    blocking: Rc<BlockingThread>,
+    waiting: WaitingThreads,
+    client_computations: BlockingThread,
+    background_computations: BlockingThread,
+    /// Flushes of a whole file system take long. Few brokers need this thread.
+    whole_flushes: BlockingThread,
+}
+
+/// The production [`Env`](crate::Env) of one shard. Cheap to clone.
+#[derive(Clone)]
+pub struct RingEnv(Rc<Inner>);
+
+impl RingEnv {
+    pub(crate) fn new(shard: ShardId, ring: Ring, options: RingOptions, pool: Arc<Pool>) -> Self {
+        let blocking = Rc::new(BlockingThread::new(ring.clone(), ThreadPriority::Normal));
+        let client_computations = BlockingThread::new(ring.clone(), ThreadPriority::AnyProcessor);
+        let background_computations = BlockingThread::new(ring.clone(), ThreadPriority::Idle);
+        let whole_flushes = BlockingThread::new(ring.clone(), ThreadPriority::Normal);
+        let file_system = FileSystem::new(ring.clone(), Arc::clone(&pool), Rc::clone(&blocking));
+        let waiting = WaitingThreads::new(ring.clone(), options);
+        Self(Rc::new(Inner {
+            shard,
+            ring,
+            pool,
+            file_system,
+            blocking,
+            waiting,
+            client_computations,
+            background_computations,
+            whole_flushes,
+        }))
+    }
+
+    /// Starts the helper threads, which otherwise start with their first jobs.
+    pub(crate) fn start_helper_threads(&self) -> io::Result<()> {
+        self.0.blocking.start()?;
+        self.0.waiting.start()?;
+        self.0.client_computations.start()?;
+        self.0.background_computations.start()
+    }
+
+    /// The shard's index.
+    #[must_use]
+    pub fn shard(&self) -> ShardId {
+        self.0.shard
+    }
+
+    /// The shard's backend, which sockets need.
+    #[must_use]
+    pub fn ring(&self) -> &Ring {
+        &self.0.ring
+    }
+
+    /// Runs a job that waits for the outside world, such as resolving a host name, on a thread of its own.
+    ///
+    /// # Errors
+    /// The process has no file descriptor or thread left, or an earlier job panicked.
+    pub async fn run_blocking<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
+        self.0.waiting.run(job).await
+    }
+}
+
+impl RingEnv {
+    pub(crate) fn now(&self) -> Nanos {
+        monotonic()
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "this is the clock behind Env")]
+    pub(crate) fn wall_ms(&self) -> TimestampMs {
+        let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        TimestampMs::try_from(since.as_millis()).unwrap_or(TimestampMs::MAX)
+    }
+
+    pub(crate) fn random(&self) -> u64 {
+        sys::random()
+    }
+
+    pub(crate) fn submit_early(&self) {
+        submit_early(self.ring());
+    }
+
+    pub(crate) fn defer_wake_ups(&self, pause: Pause) {
+        self.0.ring.defer_wake_ups(pause);
+    }
+
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + 'static) {
+        spawn(&self.0.ring, task);
+    }
+
+    pub(crate) async fn compute_in_background<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
+        self.0.background_computations.run(work).await
+    }
+
+    pub(crate) async fn sleep_until(&self, deadline: Nanos) {
+        Sleep::new(self.0.ring.clone(), deadline).await;
+    }
+
+    pub(crate) async fn compute_for_client<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
+        self.0.client_computations.run(work).await
+    }
+
+    pub(crate) fn pool(&self) -> &Arc<Pool> {
+        &self.0.pool
+    }
+
+    pub(crate) fn shortages(&self) -> &Shortages {
+        self.0.ring.shortages()
+    }
+
+    pub(crate) fn sleeps_and_system_calls(&self) -> (u64, u64) {
+        let stats = self.0.ring.stats();
+        (stats.sleeps, stats.enters + self.0.ring.waker().eventfd_writes())
+    }
+
+    pub(crate) fn waker(&self) -> Arc<dyn Wake> {
+        Arc::clone(self.0.ring.waker()) as Arc<dyn Wake>
+    }
+
+    pub(crate) fn notify(&self) {
+        self.0.ring.notify().raise();
+    }
+
+    pub(crate) async fn notified(&self) {
+        self.0.ring.notify().wait().await;
+    }
+
+    pub(crate) async fn open(&self, path: &Path, mode: OpenMode) -> io::Result<RingFile> {
+        self.0.file_system.open(path, mode).await
+    }
+
+    pub(crate) async fn read_file(&self, path: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
+        self.0.file_system.read_file(path, bytes_max).await
+    }
+
+    pub(crate) async fn write_file_atomically(&self, path: &Path, bytes: Bytes) -> io::Result<()> {
+        self.0.file_system.write_file_atomically(path, bytes).await
+    }
+
+    pub(crate) async fn write_unflushed(&self, path: &Path, bytes: Bytes) -> io::Result<()> {
+        self.0.file_system.write_unflushed(path, bytes).await.map(drop)
+    }
+
+    pub(crate) async fn create_one_dir(&self, path: &Path) -> io::Result<bool> {
+        self.0.file_system.create_one_dir(path).await
+    }
+
+    pub(crate) async fn create_dir(&self, path: &Path) -> io::Result<()> {
+        self.0.file_system.create_dir(path).await
+    }
+
+    pub(crate) async fn disable_copy_on_write(&self, dir: &Path) -> io::Result<()> {
+        self.0.file_system.disable_copy_on_write(dir).await
+    }
+
+    pub(crate) async fn list_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
+        self.0.file_system.list_dir(path).await
+    }
+
+    pub(crate) async fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.0.file_system.remove_file(path).await
+    }
+
+    pub(crate) async fn remove_dir(&self, path: &Path) -> io::Result<()> {
+        self.0.file_system.remove_dir(path).await
+    }
+
+    pub(crate) async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.0.file_system.rename(from, to).await
+    }
+
+    pub(crate) async fn link_file(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.0.file_system.link_file(from, to).await
+    }
+
+    pub(crate) async fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        self.0.file_system.sync_dir(path).await
+    }
+
+    pub(crate) async fn flushable_file_system(&self, path: &Path) -> io::Result<Option<u64>> {
+        whole_flush::flushable_device(&self.0.file_system.open_raw(path, libc::O_RDONLY).await?)
+    }
+
+    pub(crate) async fn sync_file_system(&self, file: &RingFile) -> io::Result<()> {
+        // Fails instead of waiting if the process may have no more threads, because the caller can do without.
+        self.0.whole_flushes.start()?;
+        let file = self.0.ring.retry(async || file.file().try_clone()).await?;
+        self.0.whole_flushes.run(move || whole_flush::flush(&file)).await?
+    }
+}
+
+impl std::fmt::Debug for RingEnv {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("RingEnv").field("shard", &self.0.shard).finish_non_exhaustive()
+    }
+}

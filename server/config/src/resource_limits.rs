@@ -1,0 +1,335 @@
+//! Fits the defaults of `millrace.shards` and of the settings for memory to the limits of the process.
+
+use std::path::Path;
+
+use millrace_metadata::topic_config::value::ConfigValue;
+use rustix::process::{Resource, getrlimit};
+
+use super::{BrokerConfig, ConfigErrors, LoadedConfig, Notice, Problem, cgroup, transactions};
+use crate::limits::REQUEST_MEMORY_DIVISOR;
+
+const SHARDS: &str = "millrace.shards";
+const MEMORY: &str = "millrace.memory.bytes";
+const READ_CACHE: &str = "millrace.read.cache.bytes";
+const GROUP_MEMORY: &str = "millrace.group.memory.bytes";
+
+const MIB: u64 = 1 << 20;
+/// The least value of `millrace.memory.bytes`.
+const MEMORY_BYTES_MIN: u64 = 16 * MIB;
+/// What the process needs outside of `millrace.memory.bytes`: its code, its threads and the admin port.
+const BYTES_PER_PROCESS: u64 = 24 * MIB;
+/// What a busy shard needs outside of `millrace.memory.bytes`: buffers, cross-shard queues and partly used huge pages.
+const BYTES_PER_SHARD: u64 = 20 * MIB;
+/// By default, [`BYTES_PER_SHARD`] of all shards take at most this part of the memory limit.
+const SHARD_MEMORY_DIVISOR: u64 = 4;
+/// The default memory grows with the shards up to this part of the machine. The rest is for the read cache and for other programs.
+const MACHINE_DIVISOR: u64 = 8;
+/// The same for the memory limit, which is meant for the broker alone.
+const LIMIT_DIVISOR: u64 = 4;
+/// By default, there is at most one shard for this many descriptors, so that enough remain for files and connections.
+const DESCRIPTORS_PER_SHARD: u64 = 64;
+/// The least default for groups if the machine has room, and if it has not.
+const GROUP_BYTES_USUAL_MIN: u64 = 256 * MIB;
+const GROUP_BYTES_MIN: u64 = 64 * MIB;
+/// By default, groups get at most this part of the machine or of the memory limit.
+const GROUP_MEMORY_DIVISOR: u64 = 4;
+
+/// What the operating system grants this process. `u64::MAX` means no limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ResourceLimits {
+    /// The limit of the cgroup. Bytes.
+    pub memory_bytes: u64,
+    /// The memory of the machine, or 0 if memory that the kernel can take back counts against a limit all the same. Bytes.
+    pub discardable_bytes: u64,
+    /// The hard limit of open files.
+    pub open_files: u64,
+}
+
+impl ResourceLimits {
+    /// Reads the limits from the operating system.
+    #[must_use]
+    pub fn detect() -> Self {
+        // The path of any mount may be invalid UTF-8.
+        let read =
+            |path: &Path| Some(String::from_utf8_lossy(&std::fs::read(path).ok()?).into_owned());
+        let is_strict = read(Path::new("/proc/sys/vm/overcommit_memory"))
+            .is_some_and(|mode| mode.trim_ascii() == "2")
+            || [Resource::As, Resource::Data].iter().any(|it| getrlimit(*it).current.is_some());
+        let machine = rustix::system::sysinfo();
+        let machine_bytes = machine.totalram.saturating_mul(machine.mem_unit.into());
+        Self {
+            discardable_bytes: if is_strict { 0 } else { machine_bytes },
+            memory_bytes: cgroup::memory_limit(read).unwrap_or(u64::MAX),
+            open_files: getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX),
+        }
+    }
+
+    /// Adapts the defaults to the machine and the limits. Configured values stay as they are, with a warning if they exceed the memory limit.
+    ///
+    /// # Errors
+    /// If the memory limit is too small for any configuration.
+    pub fn fit(self, loaded: LoadedConfig) -> Result<LoadedConfig, ConfigErrors> {
+        if !loaded.config.has_broker() {
+            return Ok(loaded);
+        }
+        let LoadedConfig { mut config, mut notices } = loaded;
+        notices.extend(self.fit_shards(&mut config));
+        notices.extend(self.fit_memory(&mut config));
+        self.fit_read_cache(&mut config);
+        self.fit_group_memory(&mut config);
+        if let Some(message) = self.memory_shortage(&config) {
+            if self.memory_bytes < BYTES_PER_PROCESS + BYTES_PER_SHARD + MEMORY_BYTES_MIN {
+                let problems = vec![Problem::new(MEMORY, "", message)];
+                return Err(ConfigErrors { problems, notices: Vec::new() });
+            }
+            // A broker with little load may never use what it is allowed to.
+            notices.insert(
+                0,
+                Notice::warning(
+                    MEMORY,
+                    format!("the kernel can kill the broker under load, because {message}"),
+                ),
+            );
+        }
+        Ok(LoadedConfig { config, notices })
+    }
+
+    fn fit_shards(self, config: &mut BrokerConfig) -> Option<Notice> {
+        if config.settings.limit(SHARDS).is_some() || !config.millrace.pin_cores.is_empty() {
+            return None;
+        }
+        let configured =
+            config.settings.is_explicit(MEMORY).then_some(config.millrace.memory_bytes);
+        let taken = BYTES_PER_PROCESS + configured.unwrap_or(MEMORY_BYTES_MIN);
+        let free = self.memory_bytes.saturating_sub(taken);
+        let by_memory = free.min(self.memory_bytes / SHARD_MEMORY_DIVISOR) / BYTES_PER_SHARD;
+        let by_files = self.open_files / DESCRIPTORS_PER_SHARD;
+        let shards = by_memory.min(by_files).max(config.log_dirs.len() as u64);
+        let by_cores = config.millrace.shards;
+        let shards = u16::try_from(shards).ok().filter(|shards| *shards < by_cores)?;
+        config.millrace.shards = shards;
+        config.settings.set_default(SHARDS, ConfigValue::Int(shards.into()));
+        let limit = if by_memory <= by_files {
+            format!("the memory limit of {} MiB", self.memory_bytes / MIB)
+        } else {
+            format!("the limit of {} open files", self.open_files)
+        };
+        Some(Notice::info(
+            SHARDS,
+            format!("using {shards} instead of {by_cores} because of {limit}"),
+        ))
+    }
+
+    fn fit_memory(self, config: &mut BrokerConfig) -> Option<Notice> {
+        // The last third is for the state of partitions, groups and connections, and for the kernel's socket buffers.
+        let free = self.memory_bytes.saturating_sub(overhead_bytes(config));
+        let possible = (free / 3 * 2).max(MEMORY_BYTES_MIN);
+        let (usual, shards) = (config.millrace.memory_bytes, u64::from(config.millrace.shards));
+        let spare =
+            (self.discardable_bytes / MACHINE_DIVISOR).min(self.memory_bytes / LIMIT_DIVISOR);
+        let bytes = spare.min(usual.saturating_mul(shards)).max(usual).min(possible) / MIB * MIB;
+        if config.settings.is_explicit(MEMORY) || bytes == usual {
+            return None;
+        }
+        config.set_memory_bytes(bytes);
+        config.settings.set_default(MEMORY, ConfigValue::Long(bytes.cast_signed()));
+        config.transactions = transactions::read(&config.settings);
+        let reason = if bytes < usual {
+            format!("because of the memory limit of {} MiB", self.memory_bytes / MIB)
+        } else {
+            let available = self.memory_bytes.min(self.discardable_bytes) / MIB;
+            format!("of {available} MiB for {shards} shards")
+        };
+        Some(Notice::info(MEMORY, format!("using {} MiB {reason}", bytes / MIB)))
+    }
+
+    fn fit_read_cache(self, config: &mut BrokerConfig) {
+        if config.settings.limit(READ_CACHE).is_none() {
+            let bytes = self.memory_bytes.min(self.discardable_bytes) / 4 * 3 / MIB * MIB;
+            config.millrace.read_cache_bytes = bytes;
+            config.settings.set_default(READ_CACHE, ConfigValue::Long(bytes.cast_signed()));
+        }
+    }
+
+    fn fit_group_memory(self, config: &mut BrokerConfig) {
+        if config.settings.limit(GROUP_MEMORY).is_none() {
+            let machine =
+                if self.discardable_bytes == 0 { u64::MAX } else { self.discardable_bytes };
+            let room = self.memory_bytes.min(machine) / GROUP_MEMORY_DIVISOR / MIB * MIB;
+            let bytes = (config.group_memory_bytes() as u64).min(room).max(GROUP_BYTES_MIN);
+            config.settings.set_default(GROUP_MEMORY, ConfigValue::Long(bytes.cast_signed()));
+        }
+    }
+
+    fn memory_shortage(self, config: &BrokerConfig) -> Option<String> {
+        let (bytes, shards) = (config.millrace.memory_bytes, config.millrace.shards);
+        let needed = bytes + overhead_bytes(config);
+        if needed <= self.memory_bytes {
+            return None;
+        }
+        let lower = match (bytes > MEMORY_BYTES_MIN, usize::from(shards) > config.log_dirs.len()) {
+            (true, true) => ", or lower millrace.memory.bytes or millrace.shards",
+            (true, false) => ", or lower millrace.memory.bytes",
+            (false, true) => ", or lower millrace.shards",
+            (false, false) => "",
+        };
+        Some(format!(
+            "the memory limit of {} MiB is too small: the broker needs at least {} MiB ({} MiB for this setting, {shards} x {} MiB \
+             for shards and {} MiB for the process); raise the limit of the container or service (docker run --memory, \
+             resources.limits.memory, MemoryMax){lower}",
+            self.memory_bytes / MIB,
+            needed.div_ceil(MIB),
+            bytes.div_ceil(MIB),
+            BYTES_PER_SHARD / MIB,
+            BYTES_PER_PROCESS / MIB,
+        ))
+    }
+}
+
+impl BrokerConfig {
+    /// The part of `millrace.memory.bytes` for requests in flight, for all shards together.
+    #[doc(hidden)]
+    pub fn request_memory_bytes(&self) -> u64 {
+        let part = self.shard_memory_bytes() / REQUEST_MEMORY_DIVISOR;
+        self.network.queued_bytes_max.map_or(part, |bytes| bytes.min(part * 2))
+    }
+}
+
+fn overhead_bytes(config: &BrokerConfig) -> u64 {
+    BYTES_PER_PROCESS + u64::from(config.millrace.shards) * BYTES_PER_SHARD
+}
+
+impl BrokerConfig {
+    /// `millrace.group.memory.bytes`, whose default follows `millrace.memory.bytes`.
+    #[doc(hidden)]
+    pub fn group_memory_bytes(&self) -> usize {
+        let default = self.millrace.memory_bytes.saturating_mul(2).max(GROUP_BYTES_USUAL_MIN);
+        let bytes = self.settings.limit(GROUP_MEMORY).unwrap_or(default);
+        usize::try_from(bytes).unwrap_or(usize::MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_metadata::broker_config::BrokerOverrides;
+
+    use super::*;
+    use crate::{HostEnvironment, Level, load};
+
+    /// The shards and the MiB of memory on a machine with 32 cores.
+    fn fit(properties: &str, memory_mib: u64, open_files: u64) -> Result<(u16, u64), String> {
+        let host = HostEnvironment { cores: 32, host_name: None };
+        let memory_bytes = memory_mib.saturating_mul(MIB);
+        let limits = ResourceLimits { memory_bytes, discardable_bytes: 1 << 30, open_files };
+        let fitted = limits.fit(load(properties.as_bytes(), &[], &host).unwrap());
+        let LoadedConfig { config, notices } = fitted.map_err(|errors| errors.to_string())?;
+        if let Some(warning) = notices.iter().find(|notice| notice.level == Level::Warning) {
+            return Err(format!("warning: {warning}"));
+        }
+        let changed = config.with_overrides(&BrokerOverrides::default()).unwrap();
+        assert_eq!(changed.millrace, config.millrace, "dynamic settings keep the defaults");
+        Ok((config.millrace.shards, config.millrace.memory_bytes / MIB))
+    }
+
+    #[test]
+    fn defaults_follow_the_limits() {
+        const NONE: u64 = u64::MAX;
+        for (properties, memory_mib, open_files, expected) in [
+            ("", NONE, NONE, (31, 512)),
+            ("", NONE, 1_024, (16, 512)),
+            ("", 2_048, NONE, (25, 512)),
+            ("", 256, 1_024, (3, 114)),
+            ("", 60, NONE, (1, 16)),
+            ("log.dirs=/a,/b,/c,/d", 256, NONE, (4, 101)),
+            ("millrace.shards=1", 256, NONE, (1, 141)),
+            ("millrace.pin.cores=0-4", 256, 64, (5, 88)),
+            ("millrace.memory.bytes=209715200", 256, NONE, (1, 200)),
+        ] {
+            assert_eq!(
+                fit(properties, memory_mib, open_files),
+                Ok(expected),
+                "{properties} {memory_mib}"
+            );
+        }
+    }
+
+    #[test]
+    fn read_cache_follows_the_memory_of_the_machine_or_container() {
+        for (properties, memory_bytes, discardable_bytes, expected) in [
+            ("", u64::MAX, 4096 * MIB, 3072 * MIB),
+            ("millrace.read.cache.bytes=-1", 1024 * MIB, 4096 * MIB, 768 * MIB),
+            ("", 1024 * MIB, 0, 0),
+            ("millrace.read.cache.bytes=0", u64::MAX, 4096 * MIB, 0),
+        ] {
+            let host = HostEnvironment { cores: 2, host_name: None };
+            let limits = ResourceLimits { memory_bytes, discardable_bytes, open_files: u64::MAX };
+            let fitted = limits.fit(load(properties.as_bytes(), &[], &host).unwrap()).unwrap();
+            assert_eq!(fitted.config.millrace.read_cache_bytes, expected, "{properties}");
+        }
+    }
+
+    #[test]
+    fn only_small_machines_and_containers_have_little_memory_for_groups() {
+        for (properties, machine_mib, limit_mib, expected_mib) in [
+            ("", 16_384, u64::MAX, 1_024),
+            ("", 0, u64::MAX, 1_024),
+            ("", 2_048, u64::MAX, 512),
+            ("", 16_384, 1_024, 256),
+            ("", 16_384, 128, 64),
+            ("millrace.memory.bytes=16777216", 16_384, u64::MAX, 256),
+            ("millrace.group.memory.bytes=1073741824", 16_384, 1_024, 1_024),
+        ] {
+            let limits = ResourceLimits {
+                memory_bytes: limit_mib.saturating_mul(MIB),
+                discardable_bytes: machine_mib * MIB,
+                open_files: u64::MAX,
+            };
+            let host = HostEnvironment { cores: 2, host_name: None };
+            let fitted = limits.fit(load(properties.as_bytes(), &[], &host).unwrap()).unwrap();
+            let config = fitted.config.with_overrides(&BrokerOverrides::default()).unwrap();
+            assert_eq!(config.group_memory_bytes() >> 20, expected_mib, "{properties} {limits:?}");
+        }
+    }
+
+    #[test]
+    fn too_small_a_memory_limit_is_reported_with_the_remedies_that_help() {
+        for (properties, memory_mib, needed, ending) in [
+            ("", 0, 60, "MemoryMax)"),
+            ("", 59, 60, "MemoryMax)"),
+            ("millrace.shards=12", 256, 280, "or lower millrace.shards"),
+            ("millrace.memory.bytes=536870912", 256, 556, "or lower millrace.memory.bytes"),
+        ] {
+            let error = fit(properties, memory_mib, u64::MAX).unwrap_err();
+            let cause =
+                format!("of {memory_mib} MiB is too small: the broker needs at least {needed} MiB");
+            assert_eq!(error.starts_with("warning"), memory_mib >= 60, "{error}");
+            assert!(error.contains(&cause) && error.ends_with(ending), "{error}");
+        }
+    }
+
+    #[test]
+    fn default_memory_grows_with_the_shards_and_the_machine() {
+        for (properties, cores, machine_gib, limit_gib, expected_mib) in [
+            ("", 2, 256, None, 512),
+            ("", 8, 256, None, 7 * 512),
+            ("", 32, 64, None, 8_192),
+            ("", 128, 256, None, 32_768),
+            ("", 32, 256, Some(16), 4_096),
+            ("", 8, 256, Some(1), 512),
+            ("", 8, 2, None, 512),
+            // Strict overcommit, or a limit of the address space.
+            ("", 32, 0, None, 512),
+            ("millrace.memory.bytes=536870912", 32, 256, None, 512),
+        ] {
+            let limits = ResourceLimits {
+                memory_bytes: limit_gib.map_or(u64::MAX, |gib: u64| gib << 30),
+                discardable_bytes: machine_gib << 30,
+                open_files: u64::MAX,
+            };
+            let loaded =
+                load(properties.as_bytes(), &[], &HostEnvironment { cores, host_name: None });
+            let config = limits.fit(loaded.unwrap()).unwrap().config;
+            assert_eq!(config.millrace.memory_bytes / MIB, expected_mib, "{cores} {limits:?}");
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! Verifies a backup, and copies it into new log directories.
+
+use std::fs::File;
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use millrace_metadata::controller::topic_name::REMOTE_LOG_METADATA;
+use millrace_tiering::holder::{TOKEN_FILE, tokens_of_copy};
+
+use super::controller::assign_directory_id;
+use super::manifest::{Checksum, FileName, Manifest, log_dir_path};
+use super::output::Output;
+use super::source::open_if_present;
+use super::target::{Targets, restrict_like};
+use super::transactions::{self, Repairs};
+use super::{Options, Summary};
+use crate::directory::random_uuid;
+use crate::quantity::quantity;
+
+/// Verifies every file of a backup, and finds the problems that a restore would report.
+///
+/// # Errors
+/// If the backup is incomplete or corrupt.
+pub fn check(backup: &Path) -> io::Result<Summary> {
+    let manifest = Manifest::read(backup)?;
+    verify_files(backup, &manifest, Checksum::of_file)?;
+    let log_dirs: Vec<_> =
+        (0..manifest.log_dirs).map(|index| log_dir_path(backup, index)).collect();
+    Ok(summary(&manifest, find_repairs(&manifest, &log_dirs)?))
+}
+
+/// Copies a backup into new or empty log directories, and verifies it meanwhile. No broker starts on them until that is complete.
+///
+/// # Errors
+/// If the backup is incomplete or corrupt, a directory is not empty, or a file cannot be written. Then the directories are left as empty
+/// as they were.
+pub fn restore(
+    backup: &Path,
+    log_dirs: &[PathBuf],
+    options: Options,
+    out: &mut dyn Write,
+) -> io::Result<Summary> {
+    let manifest = Manifest::read(backup)?;
+    if log_dirs.len() != manifest.log_dirs {
+        let count = quantity(manifest.log_dirs, "log directory");
+        let text = format!("the backup has {count}: name as many, in the order of log.dirs");
+        return Err(io::Error::new(ErrorKind::InvalidInput, text));
+    }
+    let new: Vec<_> = log_dirs.iter().enumerate().filter(|(_, dir)| !dir.exists()).collect();
+    let targets = Targets::claim(log_dirs, &[backup.to_owned()])?;
+    let mut output = Output::new(log_dirs.to_vec(), options, out);
+    let copy = || {
+        for (index, dir) in new {
+            restrict_like(dir, &log_dir_path(backup, index))?;
+        }
+        verify_files(backup, &manifest, |name, file| output.copy(name, file))?;
+        let repairs = find_repairs(&manifest, log_dirs)?;
+        repairs.apply(&mut output)?;
+        assign_directory_id(&mut output, &log_dirs[0])?;
+        withhold_bucket(&mut output)?;
+        output.finish().map(|_| repairs)
+    };
+    let repairs = copy().map_err(|error| targets.discard(&error))?;
+    targets.release()?;
+    Ok(summary(&manifest, repairs))
+}
+
+/// Keeps a single node with tiered storage from writing to the bucket of its original, which may still run.
+fn withhold_bucket(output: &mut Output<'_>) -> io::Result<()> {
+    let (name, text) =
+        (FileName { log_dir: 0, path: TOKEN_FILE.to_owned() }, tokens_of_copy(random_uuid().0));
+    let files = output.written().1;
+    if files.contains_key(&name) {
+        output.edit(&name, |file| {
+            file.set_len(0).and_then(|()| file.write_all_at(text.as_bytes(), 0))
+        })?;
+    } else if files.keys().any(|it| it.path.starts_with(REMOTE_LOG_METADATA)) {
+        let mut file = output.create(&name)?;
+        file.write(text.as_bytes());
+        file.finish(None)?;
+    }
+    Ok(())
+}
+
+/// Examines the transactions in the verified files of a backup, unless the backup has cut them.
+fn find_repairs(manifest: &Manifest, log_dirs: &[PathBuf]) -> io::Result<Repairs> {
+    if manifest.is_cut {
+        return Ok(Repairs::default());
+    }
+    Ok(transactions::examine(log_dirs, &manifest.files, None)?.unwrap_or_default())
+}
+
+fn summary(manifest: &Manifest, repairs: Repairs) -> Summary {
+    let mut summary = manifest.summary();
+    summary.problems.extend(repairs.problems);
+    summary
+}
+
+/// Passes each file to `read`, and compares the checksum that it returns with the manifest.
+fn verify_files(
+    backup: &Path,
+    manifest: &Manifest,
+    mut read: impl FnMut(&FileName, &File) -> io::Result<Checksum>,
+) -> io::Result<()> {
+    for (name, expected) in &manifest.files {
+        let path = log_dir_path(backup, name.log_dir).join(&name.path);
+        let found = open_if_present(&path)?.map(|file| read(name, &file)).transpose()?;
+        let reason = match found {
+            Some(found) if found == *expected => continue,
+            Some(found) if found.bytes == expected.bytes => "has another checksum".to_owned(),
+            Some(found) => format!("has {} bytes instead of {}", found.bytes, expected.bytes),
+            None => "is missing".to_owned(),
+        };
+        let text = format!("the backup is corrupt: {} {reason}", path.display());
+        return Err(io::Error::new(ErrorKind::InvalidData, text));
+    }
+    Ok(())
+}

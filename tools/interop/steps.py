@@ -109,8 +109,10 @@ def long_parts() -> dict[str, dict[str, list[list[str]]]]:
     power_cuts, io_faults, clusters = simulations(power_cuts=20000, io_faults=1000, clusters=24)
     return {
         "lints": {name: STEPS[name] for name in LINTS} | {
-            "clippy": [*STEPS["clippy"], builds.clippy("--lib", "--bins", features=SMALL_WITH_FAULTS)]},
-        "unit": {"unit": STEPS["unit"]},
+            "clippy": [*STEPS["clippy"], builds.clippy("--lib", "--bins", features=SMALL_WITH_FAULTS),
+                       # With the features of a release, which has no simulation.
+                       ["env", "CARGO_RESOLVER_FEATURE_UNIFICATION=selected", "cargo", "clippy", "--locked", "--", "-D", "warnings"]]},
+        "unit": {"unit": [*STEPS["unit"], cargo("test", "--workspace", "--doc")]},
         # First with the limits of a release.
         "simulator": {"simulator": [SIMULATOR_TESTS, *STEPS["simulator"]]},
         "simulated-disks": {"simulate": [power_cuts, io_faults, [*SIMULATE, "--runs", "12", *seeds]]},

@@ -1,4 +1,4 @@
-//! Types that are either real or simulated. Without the feature `simulation` they have one variant, so the choice costs nothing.
+//! Types that are either real or simulated. Without the feature `simulation` they have one variant, so the choice needs no branch.
 
 /// Declares an enum of a real type and its simulated counterpart.
 macro_rules! real_or_simulated {

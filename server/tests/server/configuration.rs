@@ -459,9 +459,11 @@ fn settings_are_converted_to_types() {
 
 #[test]
 fn definitions_match_kafkas_except_for_listed_differences() {
-    let kafka = include_str!("../../config/src/kafka-4.3.1.tsv");
+    let [kafka, added] = ["4.3.1", "4.4.0"].map(|version| {
+        let path = format!("{}/config/src/kafka-{version}.tsv", env!("CARGO_MANIFEST_DIR"));
+        std::fs::read_to_string(path).unwrap()
+    });
     let mut seen = Vec::new();
-    let added = include_str!("../../config/src/kafka-4.4.0.tsv");
     for line in kafka.lines().chain(added.lines()).filter(|line| !line.starts_with('#')) {
         let fields: Vec<&str> = line.split('\t').collect();
         let &[name, config_type, default, validator, internal, update_mode] = &fields[..] else {

@@ -17,7 +17,7 @@ const OF_CLIENTS: &[&str] = &[
 ];
 /// Further crates that depend only on those.
 const CLIENTS: [&str; 3] = ["bench", "server/console", "server/store"];
-/// Only these link the server.
+/// Only these link the server, or the simulated `Env`.
 const WITH_SERVER: [&str; 3] = ["tools/fuzz", "tools/releases/api", "tools/simulator"];
 
 /// Returns the folder and the manifest of each crate.
@@ -34,7 +34,7 @@ fn may_depend(from: &str, on: &str) -> bool {
         && (on != "server" && !WITH_SERVER.contains(&on) || WITH_SERVER.contains(&from))
 }
 
-/// Finds forbidden dependencies. Optional ones and those of tests do not count.
+/// Finds forbidden dependencies. Those of tests do not count, nor does the simulator as an option.
 pub fn check_dependencies(tree: &SourceTree) -> Vec<String> {
     let named = manifests(tree).filter_map(|(dir, text)| Some((text.split('"').nth(1)?, dir)));
     let folders: BTreeMap<_, _> = named.collect();
@@ -45,7 +45,10 @@ pub fn check_dependencies(tree: &SourceTree) -> Vec<String> {
         for line in lines.take_while(|line| !line.starts_with('[')) {
             let name = line.split(['.', ' ']).next().unwrap_or_default();
             let is_forbidden = folders.get(name).is_some_and(|on| !may_depend(dir, on));
-            if is_forbidden && !line.contains("optional = true") {
+            let is_option =
+                dir == "tools" && name == "millrace-simulator" && line.contains("optional");
+            let simulates = line.contains("\"simulation\"") && !WITH_SERVER.contains(&dir);
+            if is_forbidden && !is_option || simulates {
                 violations.push(format!("{dir}/Cargo.toml: depends on {name}"));
             }
         }

@@ -98,6 +98,7 @@ pub const PURE: &[&str] = &[
     "engine/base/src/",
     "engine/coordinators/src/",
     "engine/formats/src/",
+    "engine/io/src/memory",
     "engine/metadata/src/",
     "engine/src/compaction/",
     "engine/src/log/",

@@ -12,7 +12,7 @@
 //! every result, so two runs with the same hash were identical.
 //!
 //! ```
-//! # use crate::{Env, File, OpenMode, sim::Sim};
+//! # use millrace_io::{File, OpenMode, sim::Sim};
 //! # use std::path::Path;
 //! let sim = Sim::new(7);
 //! let env = sim.env(0);

@@ -28,13 +28,16 @@ pub(super) async fn wait(broker: &Rc<Broker>) -> Result<(), String> {
     let env = broker.client.env();
     let controllers = ControllerChannel::of_broker(&broker.client, cluster, broker.node_id())
         .with_cluster_id(&broker.cluster_id);
-    let first = describe(&controllers).await?;
-    let mut latest = first.clone();
-    while !still_leads(&first, &latest) {
-        env.sleep_until(env.now().plus_ms(POLL_INTERVAL_MS)).await;
-        latest = describe(&controllers).await?;
-        if latest.leader_epoch != first.leader_epoch {
-            return Err("the active controller has changed".to_owned());
+    let mut latest = describe(&controllers).await?;
+    // Kafka also advances the time of a voter's last fetch when it completes a waiting one, so only a second advance is proof.
+    for _ in 0..2 {
+        let first = latest.clone();
+        while !still_leads(&first, &latest) {
+            env.sleep_until(env.now().plus_ms(POLL_INTERVAL_MS)).await;
+            latest = describe(&controllers).await?;
+            if latest.leader_epoch != first.leader_epoch {
+                return Err("the active controller has changed".to_owned());
+            }
         }
     }
     // Only shard 0 knows the offsets of no-op records. Its reply arrives after the updates that it has published.

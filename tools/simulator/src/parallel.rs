@@ -8,15 +8,11 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::{Scope, available_parallelism, scope};
 
+use millrace_base::fault_injection::{active_fault, set_active_fault};
+
 /// Returns the number of available processors.
 pub fn default_threads() -> NonZero<usize> {
     available_parallelism().unwrap_or(NonZero::<usize>::MIN)
-}
-
-/// Returns a function that activates the injected fault of this thread in another thread.
-fn propagate_injected_fault() -> impl FnOnce() + Send {
-    let injected = millrace_base::fault_injection::active_fault();
-    move || millrace_base::fault_injection::set_active_fault(injected)
 }
 
 struct JobResult<T> {
@@ -75,9 +71,9 @@ fn spawn_worker<'scope, J: Send + 'scope, T: Send + 'scope>(
     results: Sender<JobResult<T>>,
 ) -> Sender<(usize, J)> {
     let (sender, jobs): (_, Receiver<(usize, J)>) = channel();
-    let activate_fault = propagate_injected_fault();
+    let fault = active_fault();
     scope.spawn(move || {
-        activate_fault();
+        set_active_fault(fault);
         for (job_index, what) in jobs {
             let result = catch_unwind(AssertUnwindSafe(|| work(what)));
             // The receiver is gone once `take` has returned false.

@@ -145,7 +145,7 @@ fn eligible_leader_replica_is_elected_with_all_acknowledged_records() {
     assert_eq!(cluster::run(seed, false).failure, None, "{}", cluster::replay_arguments(seed));
 }
 
-/// `simulate --share-groups` also requires the rare situations. With this seed, empty replicas copy a compacted log.
+/// `millrace-simulator --share-groups` also requires the rare situations. With this seed, empty replicas copy a compacted log.
 #[test]
 fn share_group_finishes_each_record_once() {
     use cluster::share::situations::Situation::{Accepted, DeadLetter, Renewed, TakenOver};
@@ -156,7 +156,7 @@ fn share_group_finishes_each_record_once() {
     }
 }
 
-/// `simulate --tiered` also requires the rare situations.
+/// `millrace-simulator --tiered` also requires the rare situations.
 #[test]
 fn tiered_topics_keep_their_records_and_leave_no_objects() {
     use cluster::tiering::situations::Situation::{
@@ -184,7 +184,7 @@ fn last_copies_survive_the_recoveries_of_an_operator() {
     }
 }
 
-/// `simulate --inject-all` tries all faults.
+/// `millrace-simulator --inject-all` tries all faults.
 #[test]
 #[cfg(any(debug_assertions, feature = "injected_faults"))]
 fn injected_faults_are_found() {

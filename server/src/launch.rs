@@ -247,7 +247,7 @@ impl Resources {
         token_keys::open(config)?;
         let descriptors = Descriptors::acquire(config)?;
         let shards = if config.has_broker() { config.millrace.shards } else { 0 };
-        let rings = usize::from(shards) + usize::from(config.controller.is_some());
+        let rings = usize::from(shards) + usize::from(config.mode().has_controller());
         let io = BackendChoice::new(engine_settings::forced_backend(config), rings)
             .map_err(engine_error)?;
         zookeeper::check(config).map_err(engine_error)?;
@@ -256,7 +256,7 @@ impl Resources {
         let locks = ManuallyDrop::new(log_dir_location::lock(config).map_err(engine_error)?);
         let announcements = neighbours::announce(config);
         let (addresses, mut port_reservations) = reserve_addresses(&config.listeners)?;
-        let of_controller = config.controller.as_ref().map_or(&[][..], |it| &it.listeners);
+        let of_controller = config.controller_listeners();
         let (controller_addresses, reservations) = reserve_addresses(of_controller)?;
         port_reservations.extend(reservations);
         Ok(Self {

@@ -415,7 +415,7 @@ impl BrokerConfig {
     /// Whether the process runs a broker, and not only a controller.
     #[must_use]
     pub const fn has_broker(&self) -> bool {
-        self.cluster.is_some() || self.controller.is_none()
+        !matches!(self.mode(), Mode::Controller)
     }
 
     /// The configuration with dynamic values.

@@ -167,7 +167,7 @@ fn first_cluster_id<'a>(
 ) -> Option<(&'a str, &'a str)> {
     let metadata_dir = config.controller.as_ref().map(|controller| &controller.metadata_dir);
     let is_new = config.log_dirs.iter().chain(metadata_dir).all(|dir| log_dir::is_new(dir));
-    let is_single = config.cluster.is_none() && config.controller.is_none();
+    let is_single = !config.mode().is_in_cluster();
     let id = bitnami
         .and_then(Bitnami::cluster_id)
         .or(is_single.then_some((CLUSTER_ID, APACHE_CLUSTER_ID)));

@@ -14,7 +14,8 @@ const IDLE_INTERVAL: &str = "metadata.max.idle.interval.ms";
 
 /// What a process runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Mode {
+#[doc(hidden)]
+pub enum Mode {
     /// A broker with an embedded controller.
     Single,
     /// A broker whose controllers are other nodes.
@@ -36,8 +37,32 @@ impl Mode {
     }
 
     /// Whether the process runs a controller of a quorum.
-    pub(super) const fn has_controller(self) -> bool {
+    pub const fn has_controller(self) -> bool {
         matches!(self, Self::Controller | Self::Combined)
+    }
+
+    /// Whether a quorum keeps the metadata, so that there can be other nodes.
+    pub const fn is_in_cluster(self) -> bool {
+        !matches!(self, Self::Single)
+    }
+}
+
+impl BrokerConfig {
+    /// What the process runs.
+    #[doc(hidden)]
+    pub const fn mode(&self) -> Mode {
+        match (&self.cluster, &self.controller) {
+            (None, None) => Mode::Single,
+            (Some(_), None) => Mode::Broker,
+            (None, Some(_)) => Mode::Controller,
+            (Some(_), Some(_)) => Mode::Combined,
+        }
+    }
+
+    /// The listeners of the process's controller. A single node has none.
+    #[doc(hidden)]
+    pub fn controller_listeners(&self) -> &[Listener] {
+        self.controller.as_ref().map_or(&[], |it| &it.listeners)
     }
 }
 
@@ -86,7 +111,7 @@ pub fn widens_access(config: &BrokerConfig) -> bool {
         let mut others = config.listeners.iter().map(|it| &it.bind);
         at.is_loopback() || others.any(|other| other.is_wildcard() || other.host == at.host)
     };
-    let own = config.controller.iter().flat_map(|controller| &controller.listeners);
+    let own = config.controller_listeners().iter();
     let has_logins = config.listeners.iter().any(authenticates);
     own.filter(|it| !authenticates(it)).any(|it| has_logins || !is_reachable_anyway(&it.bind))
 }

@@ -14,7 +14,7 @@ use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
 use super::describe_client_quotas::entity_parts;
 use super::forwarding::Forwarded;
-use super::{Broker, RequestContext};
+use super::{NodeContext, RequestContext};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::alter_client_quotas::{
     AlterClientQuotasRequestEntry, AlterClientQuotasResponseEntry,
@@ -23,30 +23,30 @@ use crate::protocol::messages::describe_client_quotas::ClientQuotaEntity;
 use crate::protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
 
 pub(super) async fn handle(
-    broker: &Broker,
+    node: &NodeContext,
     context: &RequestContext,
     request: AlterClientQuotasRequest,
 ) -> AlterClientQuotasResponse {
-    if let Err(error) = broker.authorize(context, Operation::AlterConfigs, Resource::Cluster) {
+    if let Err(error) = node.authorize(context, Operation::AlterConfigs, Resource::Cluster) {
         return request.failed(context.version(), error.into());
     }
     let validate_only = request.validate_only;
     let mut changes: Vec<_> = request.entries.iter().map(changes).collect();
     let mut refused = BTreeMap::new();
     for entity in changes.iter().map(|it| it.entity.clone()).collect::<BTreeSet<_>>() {
-        if let Err(error) = check_host(broker, &entity).await {
+        if let Err(error) = check_host(node, &entity).await {
             refused.insert(entity, error);
         }
     }
     changes.retain(|it| !refused.contains_key(&it.entity));
     let call = AlterClientQuotas { changes, validate_only };
-    let results = match broker.call_controller(call).await {
+    let results = match node.call_controller(call).await {
         Ok(results) => results,
         Err(error) => return request.failed(context.version(), error.into()),
     };
     let entries = results.iter().map(|(entity, result)| {
         if result.is_ok() && !validate_only {
-            let image = broker.image();
+            let image = node.image();
             let quotas = image.quotas.entities.get(entity);
             tracing::info!(?entity, ?quotas, requested_by = %context, "client quotas changed");
         }
@@ -57,15 +57,15 @@ pub(super) async fn handle(
 }
 
 /// Like Kafka, accepts an address or a host name that resolves. A stored name stays changeable when it no longer does.
-async fn check_host(broker: &Broker, entity: &QuotaEntity) -> Result<(), ApiError> {
+async fn check_host(node: &NodeContext, entity: &QuotaEntity) -> Result<(), ApiError> {
     let Some(Some(host)) = entity.get(IP) else { return Ok(()) };
-    if host.parse::<IpAddr>().is_ok() || broker.image().quotas.entities.contains_key(entity) {
+    if host.parse::<IpAddr>().is_ok() || node.image().quotas.entities.contains_key(entity) {
         return Ok(());
     }
     let name = host.clone();
     let resolves = move || (name.as_str(), 0).to_socket_addrs().is_ok();
     let is_name = host.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
-    if is_name && broker.client.env().run_blocking(resolves).await.unwrap_or(false) {
+    if is_name && node.client.env().run_blocking(resolves).await.unwrap_or(false) {
         return Ok(());
     }
     let message = format!("{host} is not a valid IP or resolvable host.");

@@ -7,20 +7,20 @@ use millrace_metadata::controller::call::{AlterConfigs, ConfigOp, ResourceValues
 
 use super::api_error::ApiError;
 use super::incremental_alter_configs::{check_resource, log_changes};
-use super::{Broker, RequestContext};
+use super::{NodeContext, RequestContext};
 use crate::protocol::messages::alter_configs::{
     AlterConfigsRequestResource, AlterConfigsResponseResource,
 };
 use crate::protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 
 pub(super) async fn handle(
-    broker: &Broker,
+    node: &NodeContext,
     context: &RequestContext,
     request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
     let check = |resource: &AlterConfigsRequestResource| {
         check_resource(
-            broker,
+            node,
             context,
             (resource.resource_type, &resource.resource_name),
             added(resource),
@@ -32,7 +32,7 @@ pub(super) async fn handle(
         resources: valid.map(|(resource, _)| values_of(resource)).collect(),
         validate_only: request.validate_only,
     };
-    let results: Vec<_> = match broker.call_controller(call).await {
+    let results: Vec<_> = match node.call_controller(call).await {
         Ok(results) => results.iter().map(|result| ApiError::from(&result.result)).collect(),
         Err(error) => vec![ApiError::from(error); request.resources.len()],
     };

@@ -8,7 +8,7 @@ use millrace_metadata::controller::call::{PartitionReassignment, ReassignPartiti
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
-use super::{Broker, RequestContext};
+use super::{NodeContext, RequestContext};
 use crate::protocol::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequestTopic, AlterPartitionReassignmentsResponsePartition,
     AlterPartitionReassignmentsResponseTopic,
@@ -18,7 +18,7 @@ use crate::protocol::messages::{
 };
 
 pub(super) async fn handle(
-    broker: &Broker,
+    node: &NodeContext,
     context: &RequestContext,
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
@@ -26,7 +26,7 @@ pub(super) async fn handle(
         allow_replication_factor_change: request.allow_replication_factor_change,
         ..AlterPartitionReassignmentsResponse::default()
     };
-    match reassign(broker, context, &request).await {
+    match reassign(node, context, &request).await {
         Ok(results) => {
             let responses = responses(request.topics, results.iter().map(ApiError::from));
             AlterPartitionReassignmentsResponse { responses, ..response }
@@ -40,11 +40,11 @@ pub(super) async fn handle(
 }
 
 async fn reassign(
-    broker: &Broker,
+    node: &NodeContext,
     context: &RequestContext,
     request: &AlterPartitionReassignmentsRequest,
 ) -> Result<Vec<Result<(), ControllerError>>, ApiError> {
-    broker.authorize(context, Operation::Alter, Resource::Cluster)?;
+    node.authorize(context, Operation::Alter, Resource::Cluster)?;
     let partitions = request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| PartitionReassignment {
             topic: topic.name.to_string(),
@@ -54,7 +54,7 @@ async fn reassign(
         })
     });
     let call = ReassignPartitions(partitions.collect());
-    Ok(broker.call_controller(call).await?)
+    Ok(node.call_controller(call).await?)
 }
 
 /// `errors` has an item for each partition.

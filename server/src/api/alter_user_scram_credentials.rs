@@ -12,7 +12,7 @@ use millrace_metadata::record::{RemoveUserScramCredential, UserScramCredential};
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
 use super::forwarding::Forwarded;
-use super::{Broker, RequestContext};
+use super::{NodeContext, RequestContext};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequestUpsertion as Upsertion,
@@ -24,26 +24,26 @@ use crate::protocol::messages::{
 use crate::sasl::scram::ScramHash;
 
 pub(super) async fn handle(
-    broker: &Broker,
+    node: &NodeContext,
     context: &RequestContext,
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
     let alter = async {
-        broker.authorize(context, Operation::Alter, Resource::Cluster)?;
+        node.authorize(context, Operation::Alter, Resource::Cluster)?;
         if request.deletions.len() + request.upsertions.len() > CALL_RECORDS_MAX {
             let message = "Unable to perform excessively large batch operation.";
             return Err(ApiError::with_message(ErrorCode::PolicyViolation, message));
         }
         let upsertions = request.upsertions.clone();
         let derive = move || upsertions.iter().map(credential).collect();
-        let upsertions = broker.client.env().compute_for_client(derive).await;
+        let upsertions = node.client.env().compute_for_client(derive).await;
         let upsertions = upsertions.map_err(|_| ErrorCode::UnknownServerError)?;
         let deletions = request.deletions.iter().map(|deletion| RemoveUserScramCredential {
             name: deletion.name.detached(),
             mechanism: deletion.mechanism,
         });
         let call = AlterScramCredentials { deletions: deletions.collect(), upsertions };
-        Ok(broker.call_controller(call).await?)
+        Ok(node.call_controller(call).await?)
     };
     match alter.await {
         Ok(results) => {

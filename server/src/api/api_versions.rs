@@ -11,8 +11,7 @@ use millrace_metadata::features::KRAFT_VERSION;
 
 use super::stage::Stage;
 use super::{
-    Broker, Outcome, RequestContext, RequestError, ResponseFuture, SERVED, forwarding,
-    on_controller, relay,
+    NodeContext, Outcome, RequestContext, RequestError, ResponseFuture, Service, forwarding, relay,
 };
 use crate::cluster::features::supported_features;
 use crate::protocol::messages::api_versions::{
@@ -22,40 +21,40 @@ use crate::protocol::messages::api_versions::{
 use crate::protocol::{ApiKey, ErrorCode};
 
 pub(super) async fn handle(
-    broker: &Broker,
+    node: &Service,
     context: &RequestContext,
     request: ApiVersionsRequest,
 ) -> ApiVersionsResponse {
-    if let Err(error) = check(broker, context, &request) {
+    if let Err(error) = check(node, context, &request) {
         return ApiVersionsResponse { error_code: error.code(), ..ApiVersionsResponse::default() };
     }
     let software = [&*request.client_software_name, &*request.client_software_version];
-    broker.activity.set_software(&context.peer, software);
+    node.activity.set_software(&context.peer, software);
     if context.peer.stage.get() == Stage::Versions {
         context.peer.stage.set(Stage::Handshake);
     }
-    let image = broker.image();
-    let registration = image.cluster.broker(broker.node_id());
-    let registered = registration.iter().flat_map(|broker| &broker.features);
-    let (served, supported) = if broker.controller.is_some() {
-        (on_controller::SERVED, supported_features())
-    } else if broker.join_request.is_some() {
-        (super::before_quorum::SERVED, supported_features())
-    } else {
+    let image = node.image();
+    let registration = image.cluster.broker(node.node_id());
+    let registered = registration.iter().flat_map(|it| &it.features);
+    let supported = if node.broker().is_some() {
         let quorum = registered.filter(|feature| feature.name == *KRAFT_VERSION).cloned();
-        (SERVED, feature_ranges().into_iter().chain(quorum).collect())
+        feature_ranges().into_iter().chain(quorum).collect()
+    } else {
+        supported_features()
     };
+    let offers_relay = node.broker().is_some_and(|it| relay::is_offered(it, context));
     let kraft_version = image.features.kraft_version();
     let quorum_feature = (kraft_version > 0).then_some((KRAFT_VERSION, kraft_version));
     ApiVersionsResponse {
-        api_keys: served
+        api_keys: node
+            .apis()
             .iter()
-            .chain(relay::is_offered(broker, context).then_some(&ApiKey::MillraceConsole))
+            .chain(offers_relay.then_some(&ApiKey::MillraceConsole))
             .filter_map(|api| {
                 let ours = versions_of(*api);
                 let range = (ours.min_version, ours.max_version);
                 let (min_version, max_version) =
-                    forwarding::common_versions(broker.controllers.as_ref(), *api, range)?;
+                    forwarding::common_versions(node.metadata_owner.forwards_to(), *api, range)?;
                 Some(ApiVersionsResponseApiKey { min_version, max_version, ..ours })
             })
             .collect(),
@@ -85,7 +84,7 @@ pub(super) async fn handle(
 
 /// A client that expects another node has outdated metadata, and has to bootstrap again (KIP-1242).
 fn check(
-    broker: &Broker,
+    node: &NodeContext,
     context: &RequestContext,
     request: &ApiVersionsRequest,
 ) -> Result<(), ErrorCode> {
@@ -97,9 +96,7 @@ fn check(
     match (&request.cluster_id, request.node_id) {
         (None, -1) => Ok(()),
         (None, _) | (_, -1) => Err(ErrorCode::InvalidRequest),
-        (Some(cluster), node) if broker.is_of_cluster(cluster) && node == broker.node_id() => {
-            Ok(())
-        }
+        (Some(cluster), id) if node.is_of_cluster(cluster) && id == node.node_id() => Ok(()),
         (Some(_), _) => Err(ErrorCode::RebootstrapRequired),
     }
 }
@@ -154,7 +151,7 @@ mod tests {
 
     #[test]
     fn apis_are_advertised_once_and_in_order() {
-        let keys: Vec<_> = SERVED.iter().map(|api| api.code()).collect();
+        let keys: Vec<_> = crate::api::SERVED.iter().map(|api| api.code()).collect();
         assert!(keys.is_sorted_by(|a, b| a < b), "{keys:?}");
         // Old versions of librdkafka compress records only if version 0 is advertised (KAFKA-18659).
         let produce = versions_of(ApiKey::Produce);

@@ -1,7 +1,7 @@
 //! Authorization, with the operations and resources of Kafka's access control lists.
 //!
-//! The table in `server/src/api/mod.rs` declares which permissions an API needs. Its handler names the
-//! resources and calls [`Broker::authorize`], or [`Broker::is_authorized`] where a denial does not fail the request. Without an
+//! The tables in `server/src/api/tables.rs` declare which permissions an API needs. Its handler names the
+//! resources and calls [`NodeContext::authorize`], or [`NodeContext::is_authorized`] where a denial does not fail the request. Without an
 //! authorizer, which is the default in Kafka too, every request is allowed.
 
 mod acl_index;
@@ -21,7 +21,7 @@ use millrace_metadata::configs::ResourceKind;
 use millrace_metadata::record::AccessControlEntry;
 pub(super) use standard::Grants;
 
-use super::{Broker, Peer, RequestContext, on_controller, permissions};
+use super::{NodeContext, Peer, RequestContext, permissions};
 use crate::protocol::{ApiKey, ErrorCode};
 use crate::sasl::as_java_reads;
 
@@ -176,7 +176,7 @@ impl<'a> Resource<'a> {
     }
 }
 
-impl Broker {
+impl NodeContext {
     /// Checks that the client may perform `operation` on `resource`. A denial is counted and goes to the audit log.
     ///
     /// # Errors
@@ -229,11 +229,7 @@ impl Broker {
     ) -> bool {
         let Some(authorizer) = &self.authorizer else { return true };
         debug_assert!(
-            match self.controller {
-                Some(_) => on_controller::permissions(context.header.api),
-                None => permissions(context.header.api),
-            }
-            .contains(&(operation, resource.resource_type())),
+            self.permissions(context.header.api).contains(&(operation, resource.resource_type())),
             "{} does not declare {operation:?} on {resource:?}",
             context.header.api
         );

@@ -529,7 +529,7 @@ fn broker_that_cannot_enforce_acls_closes_connections() {
         let suspension = &client.broker.client.signals().suspension;
         assert!(!suspension.replace(true));
         let frame = request_frame(&m::FetchRequest::default(), 12, 7, None).unwrap().into_bytes();
-        let result = dispatch(&client.broker, &client.peer, frame.slice(SIZE_BYTES..), Nanos(0));
+        let result = dispatch(&client.service(), &client.peer, frame.slice(SIZE_BYTES..), Nanos(0));
         assert_eq!(result.err(), Some(RequestError::Suspended));
         assert!(suspension.replace(false));
         assert_eq!(client.create_topic(TOPIC).await.topics[0].error_code, 0);

@@ -58,7 +58,7 @@ pub(super) struct Creations {
 /// Creates topics. The future completes when this shard knows them, or when the creation has failed.
 async fn create(broker: &Broker, creator: Creator<'_>, topics: Vec<NewTopic>) -> Failures {
     let names: Vec<_> = topics.iter().map(|topic| topic.name.clone()).collect();
-    let result = match &broker.controllers {
+    let result = match broker.metadata_owner.forwards_to() {
         Some(controllers) => create_in_cluster(broker, controllers, creator, topics).await,
         None => create_in_single_node(broker, creator, topics).await,
     };
@@ -225,7 +225,8 @@ fn ordinary_topic(broker: &Broker, name: &str) -> NewTopic {
         return topic.clone();
     }
     // As in Kafka, the default of the controllers applies (-1) unless a broker of a cluster has its own.
-    let is_own = |name| broker.controllers.is_some() && broker.config.settings.is_explicit(name);
+    let is_own =
+        |name| !broker.metadata_owner.is_single_node() && broker.config.settings.is_explicit(name);
     let partitions = i32::try_from(broker.config.topics.partitions).unwrap_or(i32::MAX);
     let replicas = i16::try_from(broker.config.topics.replication_factor).unwrap_or(i16::MAX);
     NewTopic {
@@ -239,9 +240,9 @@ fn ordinary_topic(broker: &Broker, name: &str) -> NewTopic {
 /// The replication factor of an internal topic.
 fn replication_factor(broker: &Broker, wanted: u32) -> i16 {
     // Like Kafka, a cluster creates the topic only when there are enough brokers.
-    let brokers = match broker.controllers {
-        Some(_) => usize::MAX,
-        None => broker.image().cluster.active_brokers().count(),
+    let brokers = match broker.metadata_owner.is_single_node() {
+        false => usize::MAX,
+        true => broker.image().cluster.active_brokers().count(),
     };
     broker.config.replication_factor_for(wanted, brokers)
 }

@@ -1,7 +1,6 @@
 //! The controller listener of a single node. It only finds out whether a broker wants to join, which needs a quorum.
 
 use std::future::ready;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -11,7 +10,10 @@ use millrace_formats::codec::Reader;
 
 use super::api_error::ApiError;
 use super::describe_cluster::{CONTROLLERS, check_endpoint_type, error_response};
-use super::{Broker, RequestContext, RequestError, ResponseFuture, decode_body, respond};
+use super::tables::start_common;
+use super::{
+    NodeContext, RequestContext, RequestError, ResponseFuture, Service, decode_body, respond,
+};
 use crate::cluster::connection::NodeConnection;
 use crate::protocol::messages::{
     DescribeClusterRequest, DescribeClusterResponse, FetchRequest, FetchResponse,
@@ -35,19 +37,19 @@ const NEEDS_ID: &str = "a broker without a login can join a single node with top
 
 /// Starts to process a request, and sets `join_request` if it is that of a broker that may join.
 pub(super) fn dispatch(
-    broker: &Rc<Broker>,
+    node: &Service,
     join_request: &Arc<AtomicBool>,
     context: RequestContext,
     reader: Reader,
 ) -> Result<ResponseFuture, RequestError> {
     match context.header.api {
         ApiKey::Fetch => {
-            let refusal = refusal(broker, &context, &decode_body(&context.header, reader)?);
-            let (broker, join_request) = (Rc::clone(broker), Arc::clone(join_request));
+            let refusal = refusal(node, &context, &decode_body(&context.header, reader)?);
+            let (node, join_request) = (node.clone(), Arc::clone(join_request));
             Ok(Box::pin(async move {
                 if let Some(error) = refusal {
                     tracing::warn!(client = %context, error = error.name(), "a broker cannot join this node");
-                } else if let Err(reason) = reach_own_listener(&broker).await {
+                } else if let Err(reason) = reach_own_listener(&node).await {
                     tracing::warn!(%reason, "{UNREACHABLE}");
                 } else if !join_request.swap(true, Ordering::Relaxed) {
                     tracing::info!(client = %context, "a broker wants to join this node");
@@ -55,25 +57,25 @@ pub(super) fn dispatch(
                 // The broker tries again until the quorum runs.
                 let error_code = refusal.unwrap_or(ErrorCode::BrokerNotAvailable).code();
                 let response = FetchResponse { error_code, ..Default::default() };
-                respond::<FetchRequest>(&broker, &context, response)
+                respond::<FetchRequest>(&node, &context, response)
             }))
         }
         ApiKey::DescribeCluster => {
-            let response = describe(broker, &context, &decode_body(&context.header, reader)?);
-            Ok(Box::pin(ready(respond::<DescribeClusterRequest>(broker, &context, response))))
+            let response = describe(node, &context, &decode_body(&context.header, reader)?);
+            Ok(Box::pin(ready(respond::<DescribeClusterRequest>(node, &context, response))))
         }
-        api if SERVED.contains(&api) => super::handle(Rc::clone(broker), context, reader),
+        api if SERVED.contains(&api) => start_common(node.clone(), context, reader),
         api => Err(RequestError::UnsupportedApi(api)),
     }
 }
 
 /// Tries the addresses, the login and the permission without which the node's own broker could not start in a quorum. A single node has
 /// never needed them.
-async fn reach_own_listener(broker: &Broker) -> Result<(), String> {
-    let (Some(cluster), Some(own)) = (&broker.config.cluster, &broker.config.controller) else {
+async fn reach_own_listener(node: &NodeContext) -> Result<(), String> {
+    let (Some(cluster), Some(own)) = (&node.config.cluster, &node.config.controller) else {
         return Ok(());
     };
-    let (env, security) = (broker.client.env(), &cluster.controller_security);
+    let (env, security) = (node.client.env(), &cluster.controller_security);
     let timeout_ms = cluster.quorum.request_timeout_ms;
     let advertised = own.listeners.first().and_then(|it| it.advertised.as_ref());
     let request = DescribeClusterRequest { endpoint_type: CONTROLLERS, ..Default::default() };
@@ -84,7 +86,7 @@ async fn reach_own_listener(broker: &Broker) -> Result<(), String> {
         if response.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
             return Err(format!("{address}: the principal of this node lacks ClusterAction"));
         }
-        if response.controller_id >= 0 || !broker.is_of_cluster(response.cluster_id.as_str()) {
+        if response.controller_id >= 0 || !node.is_of_cluster(response.cluster_id.as_str()) {
             return Err(format!("{address} belongs to another node or listener"));
         }
     }
@@ -92,17 +94,21 @@ async fn reach_own_listener(broker: &Broker) -> Result<(), String> {
 }
 
 /// Why this fetch is no reason to become a quorum, which cannot be undone.
-fn refusal(broker: &Broker, context: &RequestContext, request: &FetchRequest) -> Option<ErrorCode> {
+fn refusal(
+    node: &NodeContext,
+    context: &RequestContext,
+    request: &FetchRequest,
+) -> Option<ErrorCode> {
     let id = request.replica_id.max(request.replica_state.replica_id);
     let mut partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
     // An unknown broker that has metadata has them from another log, perhaps from a volume that this node has lost.
     let has_other_history =
-        partitions.any(|it| it.fetch_offset > 0) && broker.image().cluster.broker(id).is_none();
-    if !broker.may_act_as_broker(&context.peer) {
+        partitions.any(|it| it.fetch_offset > 0) && node.image().cluster.broker(id).is_none();
+    if !node.may_act_as_broker(&context.peer) {
         Some(ErrorCode::ClusterAuthorizationFailed)
-    } else if !request.cluster_id.as_deref().is_some_and(|id| broker.is_of_cluster(id)) {
+    } else if !request.cluster_id.as_deref().is_some_and(|id| node.is_of_cluster(id)) {
         Some(ErrorCode::InconsistentClusterId)
-    } else if id == broker.node_id() {
+    } else if id == node.node_id() {
         Some(ErrorCode::DuplicateBrokerRegistration)
     } else {
         (id < 0 || has_other_history).then_some(ErrorCode::BrokerIdNotRegistered)
@@ -111,30 +117,30 @@ fn refusal(broker: &Broker, context: &RequestContext, request: &FetchRequest) ->
 
 /// Whether a broker that lacks the cluster id may have reached this node by mistake, and would change a node that is in use. Kafka's
 /// brokers always need the id, which Apache's image has a default for. This is no protection against intent: any client can read the id.
-fn may_be_stray(broker: &Broker, context: &RequestContext) -> bool {
-    let mut listeners = broker.config.controller.iter().flat_map(|it| &it.listeners);
+fn may_be_stray(node: &NodeContext, context: &RequestContext) -> bool {
+    let mut listeners = node.config.controller_listeners().iter();
     context.header.client_id.as_deref() != Some(CLIENT_ID)
-        && !listeners.all(|it| identifies_clients(&broker.config, it))
-        && !broker.image().topics.is_empty()
-        && !broker.is_of_cluster(APACHE_CLUSTER_ID)
+        && !listeners.all(|it| identifies_clients(&node.config, it))
+        && !node.image().topics.is_empty()
+        && !node.is_of_cluster(APACHE_CLUSTER_ID)
 }
 
 /// Tells a new broker the cluster id.
 fn describe(
-    broker: &Broker,
+    node: &NodeContext,
     context: &RequestContext,
     request: &DescribeClusterRequest,
 ) -> DescribeClusterResponse {
-    if !broker.may_act_as_broker(&context.peer) {
+    if !node.may_act_as_broker(&context.peer) {
         return error_response(ErrorCode::ClusterAuthorizationFailed.into());
     }
-    if may_be_stray(broker, context) {
-        tracing::warn!(client = %context, cluster_id = broker.cluster_id.as_str(), "{NEEDS_ID}");
+    if may_be_stray(node, context) {
+        tracing::warn!(client = %context, cluster_id = node.cluster_id.as_str(), "{NEEDS_ID}");
         return error_response(ApiError::with_message(ErrorCode::InconsistentClusterId, NEEDS_ID));
     }
     check_endpoint_type(request, CONTROLLERS).unwrap_or_else(|| DescribeClusterResponse {
         endpoint_type: CONTROLLERS,
-        cluster_id: broker.cluster_id.clone(),
+        cluster_id: node.cluster_id.clone(),
         controller_id: -1,
         ..Default::default()
     })

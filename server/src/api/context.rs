@@ -1,13 +1,12 @@
-//! What request handlers work with: the broker, and the context of the request.
+//! What request handlers work with: the broker or the controller, and the context of the request.
 
 use std::any::Any;
 use std::cell::{OnceCell, RefCell};
 use std::fmt;
+use std::ops::Deref;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
-use millrace_base::typed_call::TypedCall;
 use millrace_config::BrokerConfig;
 use millrace_config::dynamic::ServerProperties;
 use millrace_engine::rpc::ShardClient;
@@ -15,17 +14,14 @@ use millrace_formats::codec::Str;
 use millrace_formats::types::{Clock, NodeId};
 use millrace_metadata::MetadataImage;
 use millrace_metadata::broker_config::BrokerOverrides;
-use millrace_metadata::cluster::BrokerImage;
 use millrace_metadata::configs::Configs;
-use millrace_metadata::controller::ControllerCall;
-use millrace_metadata::record::Endpoint;
 
 use super::activity::Activity;
-use super::api_error::ControllerUnavailable;
 use super::authorization::{AuditLog, Authorizer, configured_authorizer};
 use super::auto_create::Creations;
 use super::conditions::NodeConditions;
 use super::init_producer_id::ProducerIds;
+use super::metadata_owner::MetadataOwner;
 use super::node_logins::NodeLogins;
 use super::peer::Peer;
 use super::quotas::ClientQuotas;
@@ -34,7 +30,6 @@ use super::sasl::Authenticator;
 use super::share::ShareGroups;
 use super::transactions::TransactionRequests;
 use super::trends::Trends;
-use crate::cluster::forwarding::Controllers;
 use crate::cluster::throttle::ReplicationThrottle;
 use crate::controller::QuorumController;
 use crate::fetch_sessions::FetchSessions;
@@ -46,9 +41,9 @@ use crate::protocol::RequestHeader;
 use crate::stages::StageMetrics;
 use crate::tiering_calls::HostedTiering;
 
-/// The broker, as seen by the request handlers of one shard. The thread of a controller has one too, whose client has no shards.
-pub struct Broker {
-    /// Sends calls to all shards.
+/// What the listeners of a broker and those of a controller both need. Each thread has its own.
+pub struct NodeContext {
+    /// Has the environment and the metadata. In a broker, it also sends calls to all shards.
     pub client: ShardClient,
     /// The broker configuration at start-up. Settings that can change are in [`Self::current_config`].
     pub config: Arc<BrokerConfig>,
@@ -61,23 +56,29 @@ pub struct Broker {
     pub authorizer: Option<Box<dyn Authorizer>>,
     pub(super) audit: AuditLog,
     pub(super) node_logins: NodeLogins,
-    pub(super) trends: RefCell<Trends>,
-    /// The controllers of the cluster. `None` in a single node, whose controller is on shard 0.
-    pub controllers: Option<Controllers>,
-    /// The controller of a quorum, if the handlers serve its listeners and not those of a broker.
-    pub controller: Option<Rc<QuorumController>>,
-    /// Whether a broker wants to join, if the handlers serve the controller listeners of a single node.
-    pub(crate) join_request: Option<Arc<AtomicBool>>,
     /// The request and connection counters of this shard.
     pub metrics: Metrics,
+    pub(crate) activity: Activity,
+    pub(super) quotas: ClientQuotas,
+    /// The memory for requests of other brokers while clients hold all other memory for requests.
+    pub request_reserve: MemoryBudget,
+    /// The memory for requests that cannot use their main budget.
+    pub frame_budgets: FrameBudgets,
+    /// Who decides changes of the metadata.
+    pub(crate) metadata_owner: MetadataOwner,
+}
+
+/// The broker, as seen by the request handlers of one shard.
+#[repr(C)] // See `Service::deref`.
+pub struct Broker {
+    pub(crate) node: NodeContext,
+    pub(super) trends: RefCell<Trends>,
     /// How long Produce and Fetch requests spent in each stage.
     pub stages: RefCell<StageMetrics>,
     /// The incremental fetch sessions of all shards (KIP-227).
     pub fetch_sessions: Arc<FetchSessions>,
-    pub(crate) activity: Activity,
     pub(crate) started: Clock,
     pub(crate) pacer: RefCell<Pacer>,
-    pub(super) quotas: ClientQuotas,
     pub(super) producer_ids: RefCell<ProducerIds>,
     pub(super) creations: RefCell<Creations>,
     /// The shard's `Acceptor`, which takes over connections from other shards.
@@ -88,14 +89,33 @@ pub struct Broker {
     pub(crate) share: ShareGroups,
     pub(crate) tiering: HostedTiering,
     pub(super) transaction_requests: TransactionRequests,
-    /// The memory for requests of other brokers while clients hold all other memory for requests.
-    pub request_reserve: MemoryBudget,
-    /// The memory for requests that cannot use their main budget.
-    pub frame_budgets: FrameBudgets,
     /// The memory budget for fetched records.
     pub response_memory: ResponseMemory,
     /// The throttle of what followers fetch.
     pub leader_throttle: ReplicationThrottle,
+}
+
+/// The controller of a quorum, as seen by the handlers of its listeners.
+#[repr(C)] // See `Service::deref`.
+pub struct ControllerContext {
+    pub(crate) node: NodeContext,
+    pub(crate) controller: Rc<QuorumController>,
+}
+
+impl Deref for Broker {
+    type Target = NodeContext;
+
+    fn deref(&self) -> &NodeContext {
+        &self.node
+    }
+}
+
+impl Deref for ControllerContext {
+    type Target = NodeContext;
+
+    fn deref(&self) -> &NodeContext {
+        &self.node
+    }
 }
 
 /// The configuration with the dynamic values of an image.
@@ -115,43 +135,19 @@ impl Broker {
         cluster_id: &str,
         counters: Arc<Counters>,
     ) -> Self {
-        let shards = client.shards().max(1);
-        let request_bytes = usize::try_from(config.request_memory_bytes()).unwrap_or(usize::MAX);
         let response_bytes = config.shard_memory_bytes() / RESPONSE_MEMORY_DIVISOR;
-        let has_followers = config.cluster.is_some();
-        let sessions = FetchSessions::new(config.fetch.sessions_max, shards);
-        let current_config = CurrentConfig {
-            source: Arc::default(),
-            overrides: BrokerOverrides::default(),
-            config: Arc::clone(&config),
-        };
-        // Without an admin port, the consoles of other brokers still show this one.
-        let is_watched = config.console.is_enabled && (config.admin.is_some() || has_followers);
+        let has_followers = config.mode().is_in_cluster();
         let sent_to_followers = client.signals().throttled.to_followers.clone();
         Self {
-            authorizer: configured_authorizer(&client, &config),
-            audit: AuditLog::default(),
-            node_logins: NodeLogins::default(),
             trends: RefCell::default(),
-            activity: if is_watched { Activity::new(client.shards()) } else { Activity::default() },
             started: Clock { monotonic: client.env().now(), wall_ms: client.env().wall_ms() },
             leader_throttle: ReplicationThrottle::of_leader(config.node_id, sent_to_followers),
-            sasl: Authenticator::new(client.env(), &config.sasl, cluster_id),
-            quotas: ClientQuotas::new(&config),
             pacer: RefCell::new(Pacer::new(
                 config.millrace.pacing_us,
                 config.millrace.is_pacing_fixed,
             )),
-            client,
-            config,
-            current_config: RefCell::new(current_config),
-            cluster_id: cluster_id.into(),
-            controllers: None,
-            controller: None,
-            join_request: None,
-            metrics: Metrics::new(counters),
             stages: RefCell::default(),
-            fetch_sessions: sessions,
+            fetch_sessions: FetchSessions::new(config.fetch.sessions_max, client.shards().max(1)),
             producer_ids: RefCell::default(),
             creations: RefCell::default(),
             acceptor: OnceCell::new(),
@@ -160,12 +156,47 @@ impl Broker {
             share: ShareGroups::default(),
             tiering: HostedTiering::default(),
             transaction_requests: TransactionRequests::default(),
-            request_reserve: MemoryBudget::new(BROKER_REQUEST_RESERVE_BYTES),
-            frame_budgets: FrameBudgets::new(request_bytes),
             response_memory: ResponseMemory::new(
                 usize::try_from(response_bytes).unwrap_or(usize::MAX),
                 has_followers,
             ),
+            node: NodeContext::new(client, config, cluster_id, counters),
+        }
+    }
+}
+
+impl NodeContext {
+    /// Creates a context with the metadata owner and the memory budgets of a single node.
+    pub(crate) fn new(
+        client: ShardClient,
+        config: Arc<BrokerConfig>,
+        cluster_id: &str,
+        counters: Arc<Counters>,
+    ) -> Self {
+        let request_bytes = usize::try_from(config.request_memory_bytes()).unwrap_or(usize::MAX);
+        let current_config = CurrentConfig {
+            source: Arc::default(),
+            overrides: BrokerOverrides::default(),
+            config: Arc::clone(&config),
+        };
+        // Without an admin port, the consoles of other brokers still show this one.
+        let is_watched =
+            config.console.is_enabled && (config.admin.is_some() || config.cluster.is_some());
+        Self {
+            authorizer: configured_authorizer(&client, &config),
+            audit: AuditLog::default(),
+            node_logins: NodeLogins::default(),
+            activity: if is_watched { Activity::new(client.shards()) } else { Activity::default() },
+            sasl: Authenticator::new(client.env(), &config.sasl, cluster_id),
+            quotas: ClientQuotas::new(&config),
+            client,
+            config,
+            current_config: RefCell::new(current_config),
+            cluster_id: cluster_id.into(),
+            metadata_owner: MetadataOwner::SingleNode,
+            metrics: Metrics::new(counters),
+            request_reserve: MemoryBudget::new(BROKER_REQUEST_RESERVE_BYTES),
+            frame_budgets: FrameBudgets::new(request_bytes),
         }
     }
 
@@ -173,27 +204,6 @@ impl Broker {
     #[must_use]
     pub fn image(&self) -> Arc<MetadataImage> {
         self.client.image()
-    }
-
-    /// Calls the controller of this node: the embedded one, or that of the quorum. When the reply comes, the handlers have the new metadata.
-    pub(super) async fn call_controller<C: TypedCall<ControllerCall>>(
-        &self,
-        call: C,
-    ) -> Result<C::Reply, ControllerUnavailable> {
-        match &self.controller {
-            Some(controller) => {
-                controller.call(call).await.map_err(|_| ControllerUnavailable::Standby)
-            }
-            None => self.client.call_controller(call).await.map_err(ControllerUnavailable::Offline),
-        }
-    }
-
-    /// Whether this node belongs to the cluster with this id. A new controller learns the id only after its start.
-    pub(super) fn is_of_cluster(&self, id: &str) -> bool {
-        match &self.controller {
-            Some(controller) => controller.quorum.status().cluster_id.as_deref() == Some(id),
-            None => self.cluster_id == *id,
-        }
     }
 
     /// The broker configuration with the settings that were changed at runtime.
@@ -216,7 +226,7 @@ impl Broker {
         Arc::clone(&current.config)
     }
 
-    /// The node id of this broker.
+    /// The id of this node.
     #[must_use]
     pub fn node_id(&self) -> NodeId {
         self.config.node_id
@@ -227,13 +237,6 @@ impl Broker {
     pub fn random(&self) -> u128 {
         let env = self.client.env();
         u128::from(env.random()) << 64 | u128::from(env.random())
-    }
-
-    /// The address of `broker` for clients of the listener that `peer` is connected to, or `None` if that
-    /// broker does not have the listener.
-    #[must_use]
-    pub fn endpoint<'a>(&self, broker: &'a BrokerImage, peer: &Peer) -> Option<&'a Endpoint> {
-        broker.endpoint(&peer.listener)
     }
 }
 

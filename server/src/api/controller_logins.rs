@@ -4,7 +4,7 @@ use millrace_config::cluster::NodeSecurity;
 use millrace_formats::types::NodeId;
 use millrace_io::event::race;
 
-use super::Broker;
+use super::NodeContext;
 use crate::cluster::connection::{HostPort, NodeConnection};
 use crate::protocol::ApiKey;
 use crate::protocol::messages::DescribeConfigsRequest;
@@ -16,17 +16,17 @@ const CLIENT_ID: &str = "millrace-controller-logins";
 
 /// Returns the controller's entries, or why they are unknown. A controller that tries no logins has none.
 pub(super) async fn ask(
-    broker: &Broker,
+    node: &NodeContext,
     security: &NodeSecurity,
     id: NodeId,
     request: &DescribeConfigsRequest,
 ) -> Result<Vec<DescribeConfigsResponseConfig>, String> {
-    let address = broker.image().cluster.controllers.get(&id).and_then(|node| {
-        let endpoint = node.end_points.iter().find(|it| it.name.as_str() == security.listener)?;
+    let address = node.image().cluster.controllers.get(&id).and_then(|other| {
+        let endpoint = other.end_points.iter().find(|it| it.name.as_str() == security.listener)?;
         Some(HostPort { host: endpoint.host.to_string(), port: endpoint.port })
     });
     let address = address.ok_or("it has not registered the listener that brokers use")?;
-    let env = broker.client.env();
+    let env = node.client.env();
     let call = async {
         let connected =
             NodeConnection::connect_with(env, &address, CLIENT_ID, TIMEOUT_MS, security);

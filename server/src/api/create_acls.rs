@@ -11,24 +11,24 @@ use millrace_metadata::{MetadataImage, acl};
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
 use super::forwarding::Forwarded;
-use super::{Broker, RequestContext};
+use super::{NodeContext, RequestContext};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::create_acls::{CreateAclsRequestCreation, CreateAclsResponseResult};
 use crate::protocol::messages::{CreateAclsRequest, CreateAclsResponse};
 
 pub(super) async fn handle(
-    broker: &Broker,
+    node: &NodeContext,
     context: &RequestContext,
     request: CreateAclsRequest,
 ) -> CreateAclsResponse {
     let create = async {
-        check_alteration(broker, context)?;
+        check_alteration(node, context)?;
         if request.creations.iter().any(is_filter) {
             let message = "An ACL cannot have the values ANY or MATCH, which are for filters.";
             return Err(ApiError::with_message(ErrorCode::UnknownServerError, message));
         }
         let call = CreateAcls(request.creations.iter().map(entry).collect());
-        Ok(broker.call_controller(call).await?)
+        Ok(node.call_controller(call).await?)
     };
     match create.await {
         Ok(results) => response(results.iter().map(ApiError::from)),
@@ -37,11 +37,14 @@ pub(super) async fn handle(
 }
 
 /// Checks that the client may change access control lists, and that the broker has an authorizer.
-pub(super) fn check_alteration(broker: &Broker, context: &RequestContext) -> Result<(), ApiError> {
-    broker.authorize(context, Operation::Alter, Resource::Cluster)?;
+pub(super) fn check_alteration(
+    node: &NodeContext,
+    context: &RequestContext,
+) -> Result<(), ApiError> {
+    node.authorize(context, Operation::Alter, Resource::Cluster)?;
     let message = "No Authorizer is configured.";
     let disabled = || ApiError::with_message(ErrorCode::SecurityDisabled, message);
-    broker.authorizer.as_ref().map(drop).ok_or_else(disabled)
+    node.authorizer.as_ref().map(drop).ok_or_else(disabled)
 }
 
 /// Kafka rejects the whole request for one of these.

@@ -8,25 +8,25 @@ use millrace_metadata::controller::call::{CreatePartitions, NewPartitions};
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
 use super::quotas::Mutations;
-use super::{Broker, RequestContext};
+use super::{NodeContext, RequestContext};
 use crate::protocol::messages::create_partitions::{
     CreatePartitionsRequestTopic, CreatePartitionsResponseTopic,
 };
 use crate::protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 
 pub(super) async fn handle(
-    broker: &Broker,
+    node: &NodeContext,
     context: &RequestContext,
     mut request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
     let mut denied = Vec::new();
     request.topics.retain(|topic| {
         let resource = Resource::Topic(&topic.name);
-        let authorization = broker.authorize(context, Operation::Alter, resource);
+        let authorization = node.authorize(context, Operation::Alter, resource);
         let error = authorization.map_err(|error| response(&topic.name, error.into()));
         error.map_err(|response| denied.push(response)).is_ok()
     });
-    let mut mutations = Mutations::new(broker, context, request.validate_only);
+    let mut mutations = Mutations::new(node, context, request.validate_only);
     request.topics.retain(|topic| {
         let current = mutations.partitions_of(&topic.name);
         let added = current.map_or(0, |current| i64::from(topic.count) - current);
@@ -37,7 +37,7 @@ pub(super) async fn handle(
         topics: request.topics.iter().map(new_partitions).collect(),
         validate_only: request.validate_only,
     };
-    let mut results: Vec<_> = match broker.call_controller(call).await {
+    let mut results: Vec<_> = match node.call_controller(call).await {
         Ok(results) => {
             if !request.validate_only {
                 let added = results.iter().filter(|(_, result)| result.is_ok());

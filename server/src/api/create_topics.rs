@@ -12,7 +12,7 @@ use millrace_metadata::controller::call::{CreateTopics, CreatedTopic, NewTopic};
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
 use super::quotas::Mutations;
-use super::{Broker, RequestContext};
+use super::{NodeContext, RequestContext};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::create_topics::{
     CreateTopicsRequestTopic, CreateTopicsResponseConfig, CreateTopicsResponseTopic,
@@ -20,17 +20,17 @@ use crate::protocol::messages::create_topics::{
 use crate::protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 
 pub(super) async fn handle(
-    broker: &Broker,
+    node: &NodeContext,
     context: &RequestContext,
     mut request: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
     let mut denied = Vec::new();
     request.topics.retain(|topic| {
-        let authorization = broker.authorize_topic_creation(context, &topic.name);
+        let authorization = node.authorize_topic_creation(context, &topic.name);
         let error = authorization.map_err(|error| error_response(&topic.name, error.into()));
         error.map_err(|response| denied.push(response)).is_ok()
     });
-    let mut mutations = Mutations::new(broker, context, request.validate_only);
+    let mut mutations = Mutations::new(node, context, request.validate_only);
     request.topics.retain(|topic| {
         let admission = mutations.admit_creation(&new_topic(topic));
         admission.map_err(|error| denied.push(error_response(&topic.name, error.into()))).is_ok()
@@ -39,7 +39,7 @@ pub(super) async fn handle(
         topics: request.topics.iter().map(new_topic).collect(),
         validate_only: request.validate_only,
     };
-    let mut topics: Vec<_> = match broker.call_controller(call).await {
+    let mut topics: Vec<_> = match node.call_controller(call).await {
         Ok(results) => results
             .into_iter()
             .map(|topic| match topic.result {
@@ -47,7 +47,7 @@ pub(super) async fn handle(
                     if !request.validate_only {
                         log_created_topic(&topic.name, &created, context);
                     }
-                    created_topic(broker, context, &topic.name, &created)
+                    created_topic(node, context, &topic.name, &created)
                 }
                 Err(error) => error_response(&topic.name, ApiError::from(&error)),
             })
@@ -90,7 +90,7 @@ pub(super) fn log_created_topic(
 }
 
 fn created_topic(
-    broker: &Broker,
+    node: &NodeContext,
     context: &RequestContext,
     name: &str,
     created: &CreatedTopic,
@@ -102,7 +102,7 @@ fn created_topic(
         ..CreateTopicsResponseTopic::default()
     };
     let resource = Resource::Topic(name);
-    if !broker.is_authorized(context, Operation::DescribeConfigs, resource) {
+    if !node.is_authorized(context, Operation::DescribeConfigs, resource) {
         let topic_config_error_code = ErrorCode::TopicAuthorizationFailed.code();
         return CreateTopicsResponseTopic { topic_config_error_code, ..response };
     }
@@ -113,7 +113,7 @@ fn created_topic(
         config_source: entry.source.number(),
         is_sensitive: entry.sensitive,
     };
-    let configs = describe_topic(&broker.current_config(), &created.configs);
+    let configs = describe_topic(&node.current_config(), &created.configs);
     CreateTopicsResponseTopic {
         num_partitions: created.partitions,
         replication_factor: created.replication_factor,

@@ -11,21 +11,21 @@ use super::api_error::ApiError;
 use super::create_acls::check_alteration;
 use super::describe_acls::filter;
 use super::forwarding::Forwarded;
-use super::{Broker, RequestContext};
+use super::{NodeContext, RequestContext};
 use crate::protocol::messages::delete_acls::{
     DeleteAclsResponseFilterResult, DeleteAclsResponseMatchingAcl,
 };
 use crate::protocol::messages::{DeleteAclsRequest, DeleteAclsResponse};
 
 pub(super) async fn handle(
-    broker: &Broker,
+    node: &NodeContext,
     context: &RequestContext,
     request: DeleteAclsRequest,
 ) -> DeleteAclsResponse {
     let delete = async {
-        check_alteration(broker, context)?;
+        check_alteration(node, context)?;
         let call = DeleteAcls(request.filters.iter().map(filter).collect());
-        Ok(broker.call_controller(call).await?)
+        Ok(node.call_controller(call).await?)
     };
     match delete.await {
         Ok(results) => {

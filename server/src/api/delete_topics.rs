@@ -11,31 +11,31 @@ use millrace_metadata::controller::call::{DeleteTopicResult, DeleteTopics, Topic
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
 use super::quotas::Mutations;
-use super::{Broker, RequestContext};
+use super::{NodeContext, RequestContext};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::delete_topics::DeleteTopicsResponseTopic;
 use crate::protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
 
 pub(super) async fn handle(
-    broker: &Broker,
+    node: &NodeContext,
     context: &RequestContext,
     request: DeleteTopicsRequest,
 ) -> DeleteTopicsResponse {
     let version = context.version();
     let (mut topics, mut denied) = (Vec::new(), Vec::new());
     for topic in requested_topics(version, request) {
-        match authorize(broker, context, &topic) {
+        match authorize(node, context, &topic) {
             Ok(()) => topics.push(topic),
             Err(response) => denied.push(response),
         }
     }
-    let mut mutations = Mutations::new(broker, context, false);
+    let mut mutations = Mutations::new(node, context, false);
     topics.retain(|topic| {
         let admission = mutations.admit_deletion(topic);
         admission.map_err(|error| denied.push(response(topic.clone(), error.into()))).is_ok()
     });
     let call = DeleteTopics { topics: topics.clone() };
-    let mut responses: Vec<_> = match broker.call_controller(call).await {
+    let mut responses: Vec<_> = match node.call_controller(call).await {
         Ok(results) => {
             for deleted in results.iter().filter(|result| result.result.is_ok()) {
                 let topic = deleted.topic.name.as_deref();
@@ -70,33 +70,33 @@ pub(super) fn requested_topics(version: i16, request: DeleteTopicsRequest) -> Ve
 /// Returns the error response if the client may not delete the topic. The response reveals the existence or the name
 /// of the topic only if the client may describe it.
 fn authorize(
-    broker: &Broker,
+    node: &NodeContext,
     context: &RequestContext,
     topic: &TopicNameOrId,
 ) -> Result<(), DeleteTopicsResponseTopic> {
-    let image = broker.image();
+    let image = node.image();
     let known = match &topic.name {
         Some(name) => image.topics.by_name(name),
         None => image.topics.by_id(topic.topic_id),
     };
     // The controller may know a topic that this shard does not know yet, so it gets only what is authorized or malformed.
     let Some(name) = topic.name.as_deref().or(known.map(|topic| &*topic.name)) else {
-        let is_unchecked = broker.authorizer.is_some() && !topic.topic_id.is_zero();
+        let is_unchecked = node.authorizer.is_some() && !topic.topic_id.is_zero();
         let unknown = || response(topic.clone(), ErrorCode::UnknownTopicId.into());
         return if is_unchecked { Err(unknown()) } else { Ok(()) };
     };
     let resource = Resource::Topic(name);
-    let deletion = broker.authorize_either(context, Operation::Delete, Operation::Delete, resource);
+    let deletion = node.authorize_either(context, Operation::Delete, Operation::Delete, resource);
     let Err(error) = deletion else {
         // As in Kafka, a denial of Describe also prevents the deletion by name.
         if topic.name.is_none() {
             return Ok(());
         }
         let by_name =
-            broker.authorize_either(context, Operation::Delete, Operation::Describe, resource);
+            node.authorize_either(context, Operation::Delete, Operation::Describe, resource);
         return by_name.map_err(|error| response(topic.clone(), error.into()));
     };
-    let is_describable = broker.is_authorized(context, Operation::Describe, resource);
+    let is_describable = node.is_authorized(context, Operation::Describe, resource);
     if is_describable && known.is_none() {
         return Err(response(topic.clone(), ErrorCode::UnknownTopicOrPartition.into()));
     }

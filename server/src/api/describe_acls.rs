@@ -8,7 +8,7 @@ use millrace_metadata::acl::AclFilter;
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
-use super::{Broker, RequestContext};
+use super::{NodeContext, RequestContext};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::describe_acls::{
     DescribeAclsResponseAcl, DescribeAclsResponseResource,
@@ -16,11 +16,11 @@ use crate::protocol::messages::describe_acls::{
 use crate::protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
 
 pub(super) async fn handle(
-    broker: &Broker,
+    node: &NodeContext,
     context: &RequestContext,
     request: DescribeAclsRequest,
 ) -> DescribeAclsResponse {
-    let (error, resources) = match describe(broker, context, &filter(&request)) {
+    let (error, resources) = match describe(node, context, &filter(&request)) {
         Ok(resources) => (ApiError::NONE, resources),
         Err(error) => (error, Vec::new()),
     };
@@ -33,17 +33,17 @@ pub(super) async fn handle(
 }
 
 fn describe(
-    broker: &Broker,
+    node: &NodeContext,
     context: &RequestContext,
     filter: &AclFilter,
 ) -> Result<Vec<DescribeAclsResponseResource>, ApiError> {
-    broker.authorize(context, Operation::Describe, Resource::Cluster)?;
-    if broker.authorizer.is_none() {
+    node.authorize(context, Operation::Describe, Resource::Cluster)?;
+    if node.authorizer.is_none() {
         let message = "No Authorizer is configured on the broker";
         return Err(ApiError::with_message(ErrorCode::SecurityDisabled, message));
     }
     let mut by_pattern = BTreeMap::<_, Vec<_>>::new();
-    for entry in broker.image().access.acls.values().filter(|entry| filter.matches(entry)) {
+    for entry in node.image().access.acls.values().filter(|entry| filter.matches(entry)) {
         let pattern = (entry.resource_type, entry.resource_name.clone(), entry.pattern_type);
         by_pattern.entry(pattern).or_default().push(DescribeAclsResponseAcl {
             principal: entry.principal.clone(),

@@ -22,7 +22,7 @@ pub(super) async fn handle(
     }
     let image = broker.image();
     let brokers = image.cluster.brokers.values().filter_map(|node| {
-        let endpoint = broker.endpoint(node, &context.peer)?;
+        let endpoint = node.endpoint(&context.peer.listener)?;
         (!node.fenced || request.include_fenced_brokers).then(|| DescribeClusterResponseBroker {
             broker_id: node.id,
             host: endpoint.host.clone(),

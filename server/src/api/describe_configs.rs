@@ -7,8 +7,6 @@
 //! A broker with tiered storage also has [`TIERING_STATUS`], and every broker [`QUARANTINED`] and [`CONDITIONS`], but only for a
 //! request that names them.
 
-use std::rc::Rc;
-
 use millrace_config::describe::{
     ConfigEntry, ConfigSource, ConfigSynonym, describe_broker, describe_broker_defaults,
     describe_client_metrics, describe_group, describe_topic,
@@ -23,7 +21,7 @@ use millrace_metadata::controller::topic_name;
 
 use super::api_error::ApiError;
 use super::authorization::Operation;
-use super::{Broker, RequestContext, conditions, loggers, node_logins};
+use super::{Broker, RequestContext, Service, conditions, loggers, node_logins};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::describe_configs::{
     DescribeConfigsRequestResource, DescribeConfigsResponseConfig, DescribeConfigsResponseResource,
@@ -40,23 +38,27 @@ const QUARANTINED: &str = "millrace.quarantined.directories";
 const CONDITIONS: &str = "millrace.conditions";
 
 pub(super) async fn handle(
-    broker: &Rc<Broker>,
+    node: &Service,
     context: &RequestContext,
     request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
-    if let Some(response) = node_logins::describe(broker, context, &request).await {
+    if let Some(response) = node_logins::describe(node, context, &request).await {
         return response;
     }
-    // The thread of a controller cannot call shards.
-    let is_asked =
-        |name| broker.controller.is_none() && request.resources.iter().any(|it| asks_for(it, name));
-    let status = if is_asked(TIERING_STATUS) { tiering_status(broker).await } else { None };
-    let quarantined = if is_asked(QUARANTINED) { Some(quarantined(broker).await) } else { None };
-    let mut states: Vec<_> = status.into_iter().chain(quarantined).collect();
-    if is_asked(CONDITIONS) {
-        states.push(state(CONDITIONS, conditions::describe(broker).await));
+    let mut states = Vec::new();
+    if let Some(broker) = node.broker() {
+        let is_asked = |name| request.resources.iter().any(|it| asks_for(it, name));
+        if is_asked(TIERING_STATUS) {
+            states.extend(tiering_status(broker).await);
+        }
+        if is_asked(QUARANTINED) {
+            states.push(quarantined(broker).await);
+        }
+        if is_asked(CONDITIONS) {
+            states.push(state(CONDITIONS, conditions::describe(broker).await));
+        }
     }
-    let (image, config) = (broker.image(), broker.current_config());
+    let (image, config) = (node.image(), node.current_config());
     let unknown =
         request.resources.iter().find(|resource| !is_known_resource_type(resource.resource_type));
     // Like Kafka, rejects all resources if one of them has an unknown type.
@@ -73,7 +75,7 @@ pub(super) async fn handle(
         let kind = ResourceKind(resource.resource_type);
         let operation = Operation::DescribeConfigs;
         let authorization =
-            broker.authorize_configs(context, operation, kind, &resource.resource_name);
+            node.authorize_configs(context, operation, kind, &resource.resource_name);
         let described = match (&request_error, authorization) {
             (Some(error), _) => Err(error.clone()),
             (None, Err(error)) => Err(error.into()),

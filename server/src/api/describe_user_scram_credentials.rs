@@ -8,7 +8,7 @@ use millrace_metadata::access::AccessControl;
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
-use super::{Broker, RequestContext};
+use super::{NodeContext, RequestContext};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::describe_user_scram_credentials::{
     DescribeUserScramCredentialsResponseCredentialInfo as CredentialInfo,
@@ -20,12 +20,12 @@ use crate::protocol::messages::{
 use crate::sasl::scram::ScramHash;
 
 pub(super) async fn handle(
-    broker: &Broker,
+    node: &NodeContext,
     context: &RequestContext,
     request: DescribeUserScramCredentialsRequest,
 ) -> DescribeUserScramCredentialsResponse {
     let users = request.users.unwrap_or_default();
-    if let Err(error) = broker.authorize(context, Operation::Describe, Resource::Cluster) {
+    if let Err(error) = node.authorize(context, Operation::Describe, Resource::Cluster) {
         let ApiError { code: error_code, message: error_message } = error.into();
         // Kafka adds a result without a name for each user.
         let result =
@@ -37,7 +37,7 @@ pub(super) async fn handle(
             ..Default::default()
         };
     }
-    let image = broker.image();
+    let image = node.image();
     let mut requests_by_user = BTreeMap::new();
     for user in &users {
         *requests_by_user.entry(user.name.as_str()).or_insert(0) += 1;

@@ -11,7 +11,7 @@ use millrace_metadata::controller::call::{ElectLeaders, ElectionResult};
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
-use super::{Broker, RequestContext};
+use super::{NodeContext, RequestContext};
 use crate::limits::{ELECTION_REPORTS_WAIT_MS, HEARTBEAT_CHECK_INTERVAL_MS};
 use crate::protocol::messages::elect_leaders::{
     ElectLeadersResponsePartition, ElectLeadersResponseTopic,
@@ -19,11 +19,11 @@ use crate::protocol::messages::elect_leaders::{
 use crate::protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
 
 pub(super) async fn handle(
-    broker: &Broker,
+    node: &NodeContext,
     context: &RequestContext,
     request: ElectLeadersRequest,
 ) -> ElectLeadersResponse {
-    match elect(broker, context, &request).await {
+    match elect(node, context, &request).await {
         Ok(results) => {
             let results = results.into_iter();
             let results = results.map(|r| (r.topic, r.partition, ApiError::from(&r.result)));
@@ -48,20 +48,20 @@ pub(super) fn error_response(
 }
 
 async fn elect(
-    broker: &Broker,
+    node: &NodeContext,
     context: &RequestContext,
     request: &ElectLeadersRequest,
 ) -> Result<Vec<ElectionResult>, ApiError> {
-    broker.authorize(context, Operation::Alter, Resource::Cluster).map_err(ApiError::from_code)?;
+    node.authorize(context, Operation::Alter, Resource::Cluster).map_err(ApiError::from_code)?;
     let partitions = request.topic_partitions.as_ref().map(|topics| {
         let topics = topics.iter();
         topics.map(|topic| (topic.topic.to_string(), topic.partitions.clone())).collect()
     });
     let call = async |partitions| {
         let call = ElectLeaders { election_type: request.election_type, partitions };
-        broker.call_controller(call).await?.map_err(|error| ApiError::from(&error))
+        node.call_controller(call).await?.map_err(|error| ApiError::from(&error))
     };
-    let env = broker.client.env();
+    let env = node.client.env();
     let wait_ms = u64::try_from(request.timeout_ms / 2).unwrap_or(0).min(ELECTION_REPORTS_WAIT_MS);
     let deadline = env.now().plus_ms(wait_ms);
     let mut results: Vec<ElectionResult> = call(partitions).await?;

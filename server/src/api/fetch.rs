@@ -377,7 +377,7 @@ pub(super) fn current_leader(
     let known = known?.partition(partition)?;
     let (leader_id, leader_epoch) = (known.leader, known.leader_epoch);
     if let Some(broker) = image.cluster.broker(leader_id)
-        && let Some(endpoint) = ctx.endpoint(broker, &meta.peer)
+        && let Some(endpoint) = broker.endpoint(&meta.peer.listener)
         && !endpoints.iter().any(|endpoint| endpoint.node_id == leader_id)
     {
         endpoints.push(FetchResponseNodeEndpoint {

@@ -117,7 +117,7 @@ fn leader(
     let coordinator = image.topics.by_name(topic).and_then(|topic| {
         let partition = topic.partition(partition?)?;
         let leader = image.cluster.broker(partition.leader).filter(|node| !node.fenced)?;
-        let endpoint = broker.endpoint(leader, &context.peer)?;
+        let endpoint = leader.endpoint(&context.peer.listener)?;
         Some(FindCoordinatorResponseCoordinator {
             key: key.clone(),
             node_id: leader.id,

@@ -103,7 +103,7 @@ macro_rules! forwarded {
             context: &RequestContext,
             reader: &Reader,
         ) -> Option<Result<ResponseFuture, RequestError>> {
-            broker.controllers.as_ref()?;
+            broker.metadata_owner.forwards_to()?;
             $(
                 if context.header.api == <$request as Request>::API {
                     return Some(forward::<$request>(broker, context, reader));
@@ -176,9 +176,12 @@ fn forward<R: Forwarded>(
             return respond::<R>(&broker, &context, request.failed(context.version(), error));
         }
         let rejected = request.take_rejected(&broker, &context);
+        let controllers = broker.metadata_owner.forwards_to().expect("`start` has found them");
         let outcome = match rejected {
-            None => forward_frame(&broker, &context, &request, frame).await,
-            Some(rejected) => Ok(forward_rest(&broker, &context, &request, rejected).await),
+            None => forward_frame(&broker, controllers, &context, &request, frame).await,
+            Some(rejected) => {
+                Ok(forward_rest(&broker, controllers, &context, &request, rejected).await)
+            }
         };
         outcome.unwrap_or_else(|response| respond::<R>(&broker, &context, response))
     }))
@@ -187,11 +190,11 @@ fn forward<R: Forwarded>(
 /// Forwards a request as it is, and returns the response as it is. The error is a response of this broker.
 async fn forward_frame<R: Forwarded>(
     broker: &Broker,
+    controllers: &Controllers,
     context: &RequestContext,
     request: &R,
     frame: Bytes,
 ) -> Result<Outcome, R::Response> {
-    let controllers = broker.controllers.as_ref().expect("requests are forwarded in a cluster");
     let (api, version) = (context.header.api, context.version());
     let data = match controllers.forward(frame, &context.forwarded_client()).await {
         Ok(data) => data,
@@ -234,11 +237,11 @@ fn record_denial(broker: &Broker, context: &RequestContext, name: &str, code: i1
 /// Forwards what this broker does not reject itself.
 async fn forward_rest<R: Forwarded>(
     broker: &Broker,
+    controllers: &Controllers,
     context: &RequestContext,
     request: &R,
     rejected: Rejected<R>,
 ) -> Outcome {
-    let controllers = broker.controllers.as_ref().expect("requests are forwarded in a cluster");
     let mut response = rejected.response;
     if !rejected.is_all {
         let version = context.version();

@@ -14,7 +14,7 @@ use millrace_metadata::group_config::{DEAD_LETTER_TOPIC, dead_letter_topic};
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
 use super::cordons::CORDONED;
-use super::{Broker, RequestContext, loggers};
+use super::{NodeContext, RequestContext, loggers};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::incremental_alter_configs::{
     IncrementalAlterConfigsRequestResource, IncrementalAlterConfigsResponseResource,
@@ -22,17 +22,17 @@ use crate::protocol::messages::incremental_alter_configs::{
 use crate::protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 
 pub(super) async fn handle(
-    broker: &Broker,
+    node: &NodeContext,
     context: &RequestContext,
     mut request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
-    let of_loggers = loggers::take_changes(broker, context, &mut request);
+    let of_loggers = loggers::take_changes(node, context, &mut request);
     if request.resources.is_empty() {
         return IncrementalAlterConfigsResponse { responses: of_loggers, ..Default::default() };
     }
     let check = |resource: &IncrementalAlterConfigsRequestResource| {
         check_resource(
-            broker,
+            node,
             context,
             (resource.resource_type, &resource.resource_name),
             added(resource),
@@ -44,7 +44,7 @@ pub(super) async fn handle(
         resources: valid.map(|(resource, _)| changes_of(resource)).collect(),
         validate_only: request.validate_only,
     };
-    let results: Vec<_> = match broker.call_controller(call).await {
+    let results: Vec<_> = match node.call_controller(call).await {
         Ok(results) => results.iter().map(|result| ApiError::from(&result.result)).collect(),
         Err(error) => vec![ApiError::from(error); request.resources.len()],
     };
@@ -86,23 +86,26 @@ pub(super) fn added(
 /// Checks that the client may change the configuration of a resource, and that the resource type is supported. `added` are the values that
 /// it sets or appends.
 pub(super) fn check_resource<'a>(
-    broker: &Broker,
+    node: &NodeContext,
     context: &RequestContext,
     (resource_type, name): (i8, &str),
     mut added: impl Iterator<Item = (&'a str, Option<&'a str>)>,
 ) -> Result<(), ApiError> {
     let kind = ResourceKind(resource_type);
-    broker.authorize_configs(context, Operation::AlterConfigs, kind, name)?;
+    node.authorize_configs(context, Operation::AlterConfigs, kind, name)?;
     if kind == ResourceKind::BROKER_LOGGER {
         let message = "Log levels can only be changed with IncrementalAlterConfigs.";
         return Err(ApiError::with_message(ErrorCode::InvalidRequest, message));
     }
     if kind == ResourceKind::GROUP {
-        return authorize_dead_letter_topic(broker, context, name, added);
+        return authorize_dead_letter_topic(node, context, name, added);
     }
     // Only a broker knows its directories.
-    if kind == ResourceKind::BROKER && broker.controller.is_some() && !context.peer.is_forwarded {
-        let image = broker.image();
+    if kind == ResourceKind::BROKER
+        && node.metadata_owner.own_quorum().is_some()
+        && !context.peer.is_forwarded
+    {
+        let image = node.image();
         let current = image.configs.get(&ConfigResource { kind, name: name.into() });
         let current = current.and_then(|values| values.get(CORDONED)).map_or("", String::as_str);
         let is_new = |dir: &str| !dir.is_empty() && !current.split(',').any(|it| it.trim() == dir);
@@ -119,19 +122,19 @@ pub(super) fn check_resource<'a>(
 /// Brokers write dead letters and create their topic with their own permissions, so the client that names it must be allowed to do the
 /// same. `Create` is needed even if brokers do not create such topics, because that setting can change and differ between them.
 pub(super) fn authorize_dead_letter_topic<'a>(
-    broker: &Broker,
+    node: &NodeContext,
     context: &RequestContext,
     group: &str,
     added: impl Iterator<Item = (&'a str, Option<&'a str>)>,
 ) -> Result<(), ApiError> {
-    let image = broker.image();
+    let image = node.image();
     let current =
         image.configs.get(&ConfigResource { kind: ResourceKind::GROUP, name: group.into() });
     let current = current.and_then(|values| dead_letter_topic(values.get(DEAD_LETTER_TOPIC)?));
     let named = added.filter(|(key, _)| *key == DEAD_LETTER_TOPIC);
     for topic in named.filter_map(|(_, value)| dead_letter_topic(value?)) {
         // Others must not learn the current topic from the error.
-        broker.authorize(context, Operation::AlterConfigs, Resource::Group(group))?;
+        node.authorize(context, Operation::AlterConfigs, Resource::Group(group))?;
         if Some(topic) == current {
             continue;
         }
@@ -141,9 +144,9 @@ pub(super) fn authorize_dead_letter_topic<'a>(
             );
             ApiError::with_message(code, message)
         };
-        broker.authorize(context, Operation::Write, Resource::Topic(topic)).map_err(denied)?;
+        node.authorize(context, Operation::Write, Resource::Topic(topic)).map_err(denied)?;
         if image.topics.by_name(topic).is_none() {
-            broker.authorize_topic_creation(context, topic).map_err(denied)?;
+            node.authorize_topic_creation(context, topic).map_err(denied)?;
         }
     }
     Ok(())

@@ -128,7 +128,7 @@ async fn take_or_allocate(broker: &Broker) -> Result<ProducerId, ErrorCode> {
     if let Some(id) = broker.producer_ids.borrow_mut().take() {
         return Ok(id);
     }
-    let block = match &broker.controllers {
+    let block = match broker.metadata_owner.forwards_to() {
         Some(controllers) => allocate_in_cluster(broker, controllers).await?,
         None => allocate(broker).await?,
     };

@@ -10,7 +10,7 @@ use millrace_metadata::topics::PartitionImage;
 
 use super::authorization::{Operation, Resource};
 use super::forwarding::Forwarded;
-use super::{Broker, RequestContext};
+use super::{NodeContext, RequestContext};
 use crate::protocol::messages::list_partition_reassignments::{
     ListPartitionReassignmentsResponsePartition, ListPartitionReassignmentsResponseTopic,
 };
@@ -19,19 +19,19 @@ use crate::protocol::messages::{
 };
 
 pub(super) async fn handle(
-    broker: &Broker,
+    node: &NodeContext,
     context: &RequestContext,
     request: ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {
     let list = async {
-        broker.authorize(context, Operation::Describe, Resource::Cluster)?;
+        node.authorize(context, Operation::Describe, Resource::Cluster)?;
         let topics = request.topics.as_ref().map(|topics| {
             topics
                 .iter()
                 .map(|topic| (topic.name.to_string(), topic.partition_indexes.clone()))
                 .collect()
         });
-        Ok(broker.call_controller(ListReassignments(topics)).await?)
+        Ok(node.call_controller(ListReassignments(topics)).await?)
     };
     match list.await {
         Ok(partitions) => {

@@ -8,7 +8,7 @@ use millrace_metadata::controller::call::ConfigOp;
 use super::api_error::ApiError;
 use super::authorization::Operation;
 use super::describe_configs::check_broker;
-use super::{Broker, RequestContext};
+use super::{NodeContext, RequestContext};
 use crate::log_levels::{self, LEVELS, NamedLevel, ROOT};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::IncrementalAlterConfigsRequest;
@@ -34,7 +34,7 @@ pub(super) fn describe() -> Vec<DescribeConfigsResponseConfig> {
 
 /// Removes the loggers from a request, and changes their levels.
 pub(super) fn take_changes(
-    broker: &Broker,
+    node: &NodeContext,
     context: &RequestContext,
     request: &mut IncrementalAlterConfigsRequest,
 ) -> Vec<IncrementalAlterConfigsResponseResource> {
@@ -43,7 +43,7 @@ pub(super) fn take_changes(
         ResourceKind(it.resource_type) == ResourceKind::BROKER_LOGGER
     };
     let responses = request.resources.extract_if(.., is_logger).map(|resource| {
-        let changed = change(broker, context, &resource, validate_only);
+        let changed = change(node, context, &resource, validate_only);
         let error = changed.err().unwrap_or(ApiError::NONE);
         IncrementalAlterConfigsResponseResource {
             error_code: error.code,
@@ -56,14 +56,14 @@ pub(super) fn take_changes(
 }
 
 fn change(
-    broker: &Broker,
+    node: &NodeContext,
     context: &RequestContext,
     resource: &IncrementalAlterConfigsRequestResource,
     validate_only: bool,
 ) -> Result<(), ApiError> {
     let (kind, name) = (ResourceKind::BROKER_LOGGER, &resource.resource_name);
-    broker.authorize_configs(context, Operation::AlterConfigs, kind, name)?;
-    check_broker(broker.node_id(), name, "")?;
+    node.authorize_configs(context, Operation::AlterConfigs, kind, name)?;
+    check_broker(node.node_id(), name, "")?;
     let mut changes: Vec<(&str, Option<NamedLevel>)> = Vec::new();
     for config in &resource.configs {
         let (logger, level) = parse(config)?;

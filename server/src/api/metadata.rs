@@ -168,7 +168,7 @@ impl ResponseBuilder<'_> {
         let available = self.image.cluster.brokers.values().filter(|broker| !broker.fenced);
         available
             .filter_map(|broker| {
-                let endpoint = self.broker.endpoint(broker, &self.context.peer)?;
+                let endpoint = broker.endpoint(&self.context.peer.listener)?;
                 Some(MetadataResponseBroker {
                     node_id: broker.id,
                     host: endpoint.host.clone(),
@@ -226,7 +226,7 @@ impl ResponseBuilder<'_> {
 
     fn partition(&self, partition: &PartitionImage) -> MetadataResponsePartition {
         let leader = self.image.cluster.broker(partition.leader).filter(|b| !b.fenced);
-        let endpoint = leader.and_then(|b| self.broker.endpoint(b, &self.context.peer));
+        let endpoint = leader.and_then(|b| b.endpoint(&self.context.peer.listener));
         let error = match (leader, endpoint) {
             (_, Some(_)) => ErrorCode::None,
             // The brokers have different listeners, which is a configuration error.
@@ -250,7 +250,7 @@ impl ResponseBuilder<'_> {
     fn listed_replicas(&self, replicas: &[NodeId]) -> Vec<NodeId> {
         let is_listed = |id: &NodeId| {
             let broker = self.image.cluster.broker(*id).filter(|broker| !broker.fenced);
-            broker.is_some_and(|broker| self.broker.endpoint(broker, &self.context.peer).is_some())
+            broker.is_some_and(|broker| broker.endpoint(&self.context.peer.listener).is_some())
         };
         replicas.iter().copied().filter(|id| self.context.version() > 0 || is_listed(id)).collect()
     }

@@ -1,8 +1,7 @@
-//! Request handlers: one file per API, and the table of the APIs that the broker serves.
+//! Request handlers: one file per API, or per family of small ones.
 //!
-//! A handler is a function `handle(&Broker, &RequestContext, Request) -> Response` in the file of its API.
-//! The table in this file lists all APIs that ApiVersions advertises, with the permissions that each of them
-//! needs: an API without a handler or without permissions does not compile. The listeners of a controller have their own table, in `on_controller`.
+//! A handler is a function `handle(&Broker, &RequestContext, Request) -> Response` in the file of its API, with a row in `tables`.
+//! If controllers serve the API too, it takes only the [`NodeContext`]. The handlers in `on_controller` take a [`ControllerContext`].
 //!
 //! Produce and Fetch are dispatched separately. Produce sends its batches to the shards before the next
 //! request of the connection is read, so that pipelined requests keep their order. Transactional batches, and those after them,
@@ -18,23 +17,25 @@ mod cordons;
 mod epoch_groups;
 mod grouping;
 pub(crate) mod leader;
+mod metadata_owner;
 pub(crate) mod node_logins;
-pub(crate) mod on_controller;
+mod on_controller;
 mod other_shards;
 mod peer;
 mod quotas;
 pub(crate) mod relay;
 mod sasl;
+mod service;
 mod share;
 #[cfg(test)]
 pub mod simulated_broker;
 mod stage;
+mod tables;
 mod transactions;
 pub(crate) mod trends;
 
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
-mod add_raft_voter;
 mod alter_client_quotas;
 mod alter_configs;
 mod alter_partition_reassignments;
@@ -47,9 +48,9 @@ mod consumer_group_describe;
 mod consumer_group_heartbeat;
 mod controller_logins;
 mod create_acls;
-mod create_delegation_token;
 mod create_partitions;
 mod create_topics;
+mod delegation_tokens;
 mod delete_acls;
 mod delete_groups;
 mod delete_records;
@@ -60,7 +61,6 @@ mod describe_acls;
 mod describe_client_quotas;
 mod describe_cluster;
 mod describe_configs;
-mod describe_delegation_token;
 mod describe_groups;
 mod describe_log_dirs;
 mod describe_producers;
@@ -71,7 +71,6 @@ mod describe_transactions;
 mod describe_user_scram_credentials;
 mod elect_leaders;
 mod end_txn;
-mod expire_delegation_token;
 mod fetch;
 mod find_coordinator;
 mod forwarding;
@@ -93,10 +92,9 @@ mod offset_delete;
 mod offset_fetch;
 mod offset_for_leader_epoch;
 mod produce;
+mod raft_voters;
 mod read_share_group_state;
 mod read_share_group_state_summary;
-mod remove_raft_voter;
-mod renew_delegation_token;
 mod sasl_authenticate;
 mod sasl_handshake;
 mod share_acknowledge;
@@ -117,11 +115,11 @@ use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
 
-use authorization::{Operation, Permission, ResourceType};
 pub(crate) use auto_create::create_for_broker;
 use bytes::Bytes;
-pub use context::{Broker, RequestContext};
+pub use context::{Broker, ControllerContext, NodeContext, RequestContext};
 pub use describe_log_dirs::disk_space;
+pub(crate) use metadata_owner::MetadataOwner;
 use millrace_formats::codec::{DecodeError, EncodeError, Frame, Message, Reader, Wire};
 use millrace_formats::types::Nanos;
 pub use other_shards::serve_other_shards;
@@ -130,7 +128,11 @@ pub use peer::{Peer, Principal};
 pub use quotas::Rate;
 use quotas::RequestTimer;
 pub(crate) use sasl::learn_own_password;
+pub use service::Service;
 use stage::Stage;
+pub(crate) use tables::SERVED_BY_CONTROLLER;
+use tables::start_on_broker;
+pub use tables::{SERVED, permissions};
 pub use transactions::marker_delivery::deliver_markers;
 
 use crate::fetch_sessions::is_follower;
@@ -138,7 +140,7 @@ use crate::log_levels::REQUESTS;
 use crate::memory_budget::Reservation;
 use crate::metrics::Metrics;
 use crate::protocol::frame::response_frame;
-use crate::protocol::messages::{self, FetchRequest, ProduceRequest, Request};
+use crate::protocol::messages::{FetchRequest, ProduceRequest, Request};
 use crate::protocol::{ApiKey, HeaderError, RequestHeader};
 use crate::stages::{FetchTrace, ProduceTrace};
 
@@ -240,149 +242,6 @@ pub enum RequestError {
     UnacknowledgedProduce(String),
 }
 
-macro_rules! served {
-    (
-        { $($own_dispatch:ident [$($own_operation:ident $own_resource:ident),*],)* }
-        $($module:ident $request:ident [$($operation:ident $resource:ident),*] $($memory:ident)?,)*
-    ) => {
-        /// The APIs that the broker serves, in the order of their keys.
-        pub const SERVED: &[ApiKey] =
-            &[$(ApiKey::$own_dispatch,)* $(requests::$request::API),*];
-
-        const PERMISSIONS: &[&[Permission]] = &[
-            $(&[$((Operation::$own_operation, ResourceType::$own_resource)),*],)*
-            $(&[$((Operation::$operation, ResourceType::$resource)),*],)*
-        ];
-
-        fn handle(
-            broker: Rc<Broker>,
-            context: RequestContext,
-            reader: Reader,
-        ) -> Result<ResponseFuture, RequestError> {
-            let api = context.header.api;
-            $(
-                if api == requests::$request::API {
-                    let request: requests::$request = decode_body(&context.header, reader)?;
-                    return Ok(Box::pin(async move {
-                        $(let mut $memory = consumer_memory(&broker, &context);)?
-                        let response = $module::handle(&broker, &context, request $(, &mut $memory)?).await;
-                        respond::<requests::$request>(&broker, &context, response)$(.holding($memory))?
-                    }));
-                }
-            )*
-            Err(RequestError::UnsupportedApi(api))
-        }
-    };
-}
-
-/// The types into which requests are decoded.
-mod requests {
-    pub(super) use super::messages::*;
-    pub(super) use super::transactions::marker_request::TimedMarkersRequest;
-}
-
-// Handler module, request type, and the permissions that the handler checks. They are those of Kafka. If an
-// operation on the cluster can replace one on every topic or group, both are listed. A handler that returns records takes `memory` for them.
-served! {
-    {
-        Produce [Write Topic, Write TransactionalId],
-        Fetch [Read Topic, ClusterAction Cluster],
-    }
-    list_offsets ListOffsetsRequest [Describe Topic],
-    metadata MetadataRequest [Describe Topic, Create Topic, Create Cluster, Describe Cluster],
-    offset_commit OffsetCommitRequest [Read Group, Read Topic],
-    offset_fetch OffsetFetchRequest [Describe Group, Describe Topic],
-    find_coordinator FindCoordinatorRequest [Describe Group, Describe TransactionalId, ClusterAction Cluster],
-    join_group JoinGroupRequest [Read Group],
-    heartbeat HeartbeatRequest [Read Group],
-    leave_group LeaveGroupRequest [Read Group],
-    sync_group SyncGroupRequest [Read Group],
-    describe_groups DescribeGroupsRequest [Describe Group],
-    list_groups ListGroupsRequest [Describe Group, Describe Cluster],
-    sasl_handshake SaslHandshakeRequest [],
-    api_versions ApiVersionsRequest [],
-    create_topics CreateTopicsRequest [Create Topic, Create Cluster, DescribeConfigs Topic],
-    delete_topics DeleteTopicsRequest [Delete Topic, Delete Cluster, Describe Topic],
-    delete_records DeleteRecordsRequest [Delete Topic],
-    init_producer_id InitProducerIdRequest
-        [IdempotentWrite Cluster, Write Topic, Write TransactionalId],
-    offset_for_leader_epoch OffsetForLeaderEpochRequest [Describe Topic, ClusterAction Cluster],
-    add_partitions_to_txn AddPartitionsToTxnRequest
-        [Write TransactionalId, Write Topic, ClusterAction Cluster],
-    add_offsets_to_txn AddOffsetsToTxnRequest [Write TransactionalId, Read Group],
-    end_txn EndTxnRequest [Write TransactionalId],
-    write_txn_markers TimedMarkersRequest [Alter Cluster, ClusterAction Cluster],
-    txn_offset_commit TxnOffsetCommitRequest [Write TransactionalId, Read Group, Read Topic],
-    describe_acls DescribeAclsRequest [Describe Cluster],
-    create_acls CreateAclsRequest [Alter Cluster],
-    delete_acls DeleteAclsRequest [Alter Cluster],
-    describe_configs DescribeConfigsRequest
-        [DescribeConfigs Cluster, DescribeConfigs Group, DescribeConfigs Topic, Describe Cluster],
-    alter_configs AlterConfigsRequest
-        [AlterConfigs Cluster, AlterConfigs Group, AlterConfigs Topic, Create Cluster, Create Topic, Write Topic],
-    alter_replica_log_dirs AlterReplicaLogDirsRequest [Alter Cluster],
-    describe_log_dirs DescribeLogDirsRequest [Describe Cluster],
-    sasl_authenticate SaslAuthenticateRequest [],
-    create_partitions CreatePartitionsRequest [Alter Topic],
-    create_delegation_token CreateDelegationTokenRequest [],
-    renew_delegation_token RenewDelegationTokenRequest [],
-    expire_delegation_token ExpireDelegationTokenRequest [],
-    describe_delegation_token DescribeDelegationTokenRequest [],
-    delete_groups DeleteGroupsRequest [Delete Group],
-    elect_leaders ElectLeadersRequest [Alter Cluster],
-    incremental_alter_configs IncrementalAlterConfigsRequest
-        [AlterConfigs Cluster, AlterConfigs Group, AlterConfigs Topic, Create Cluster, Create Topic, Write Topic],
-    alter_partition_reassignments AlterPartitionReassignmentsRequest [Alter Cluster],
-    list_partition_reassignments ListPartitionReassignmentsRequest [Describe Cluster],
-    offset_delete OffsetDeleteRequest [Delete Group, Read Topic],
-    describe_client_quotas DescribeClientQuotasRequest [DescribeConfigs Cluster],
-    alter_client_quotas AlterClientQuotasRequest [AlterConfigs Cluster],
-    describe_user_scram_credentials DescribeUserScramCredentialsRequest [Describe Cluster],
-    alter_user_scram_credentials AlterUserScramCredentialsRequest [Alter Cluster],
-    describe_quorum DescribeQuorumRequest [Describe Cluster],
-    update_features UpdateFeaturesRequest [Alter Cluster],
-    describe_cluster DescribeClusterRequest [Describe Cluster],
-    describe_producers DescribeProducersRequest [Read Topic],
-    unregister_broker UnregisterBrokerRequest [Alter Cluster],
-    describe_transactions DescribeTransactionsRequest [Describe TransactionalId, Describe Topic],
-    list_transactions ListTransactionsRequest [Describe TransactionalId],
-    consumer_group_heartbeat ConsumerGroupHeartbeatRequest [Read Group, Describe Topic],
-    consumer_group_describe ConsumerGroupDescribeRequest [Describe Group, Describe Topic],
-    list_config_resources ListConfigResourcesRequest [DescribeConfigs Cluster],
-    describe_topic_partitions DescribeTopicPartitionsRequest [Describe Topic],
-    share_group_heartbeat ShareGroupHeartbeatRequest [Read Group, Describe Topic],
-    share_group_describe ShareGroupDescribeRequest [Describe Group, Describe Topic],
-    share_fetch ShareFetchRequest [Read Group, Read Topic] memory,
-    share_acknowledge ShareAcknowledgeRequest [Read Group, Read Topic],
-    add_raft_voter AddRaftVoterRequest [Alter Cluster],
-    remove_raft_voter RemoveRaftVoterRequest [Alter Cluster],
-    initialize_share_group_state InitializeShareGroupStateRequest [ClusterAction Cluster],
-    read_share_group_state ReadShareGroupStateRequest [ClusterAction Cluster],
-    write_share_group_state WriteShareGroupStateRequest [ClusterAction Cluster],
-    delete_share_group_state DeleteShareGroupStateRequest [ClusterAction Cluster],
-    read_share_group_state_summary ReadShareGroupStateSummaryRequest [ClusterAction Cluster],
-    streams_group_heartbeat StreamsGroupHeartbeatRequest
-        [Read Group, Describe Topic, Create Topic, Create Cluster],
-    streams_group_describe StreamsGroupDescribeRequest [Describe Group, Describe Topic],
-    describe_share_group_offsets DescribeShareGroupOffsetsRequest [Describe Group, Describe Topic],
-    alter_share_group_offsets AlterShareGroupOffsetsRequest [Read Group, Read Topic],
-    delete_share_group_offsets DeleteShareGroupOffsetsRequest [Delete Group, Read Topic],
-    unregister_controller UnregisterControllerRequest [Alter Cluster],
-}
-
-/// The permissions that the handler of an API checks.
-#[must_use]
-pub fn permissions(api: ApiKey) -> &'static [Permission] {
-    if api == ApiKey::MillraceConsole {
-        return &[
-            (Operation::ClusterAction, ResourceType::Cluster),
-            (Operation::Alter, ResourceType::Cluster),
-        ];
-    }
-    let index = SERVED.iter().position(|served| *served == api);
-    index.and_then(|index| PERMISSIONS.get(index)).copied().unwrap_or_default()
-}
-
 /// Whether the request in this frame can start before earlier requests of the connection have completed.
 /// This is true for Produce only, and only behind other Produce requests.
 #[must_use]
@@ -396,53 +255,55 @@ pub fn is_pipelined(frame: &[u8]) -> bool {
 /// # Errors
 /// [`RequestError`] if the connection must be closed.
 pub fn dispatch(
-    broker: &Rc<Broker>,
+    node: &Service,
     peer: &Rc<Peer>,
     frame: Bytes,
     received: Nanos,
 ) -> Result<ResponseFuture, RequestError> {
-    if broker.client.signals().suspension.is_active() {
+    if node.client.signals().suspension.is_active() {
         return Err(RequestError::Suspended);
     }
     if peer.stage.get() == Stage::RawTokens {
-        return Ok(sasl::answer_raw(Rc::clone(broker), Rc::clone(peer), frame));
+        return Ok(sasl::answer_raw(node.clone(), Rc::clone(peer), frame));
     }
     let bytes = frame.len();
     let mut reader = Reader::new(frame);
     let header = match RequestHeader::get(&mut reader) {
         Ok(header) => header,
         Err(HeaderError::UnknownApiVersions { correlation_id, .. }) => {
-            sasl::admit(broker, peer, ApiKey::ApiVersions)?;
-            broker.metrics.count_request(ApiKey::ApiVersions, broker.client.stats());
+            sasl::admit(node, peer, ApiKey::ApiVersions)?;
+            node.metrics.count_request(ApiKey::ApiVersions, node.client.stats());
             return api_versions::unsupported_version(correlation_id);
         }
         Err(error) => return Err(error.into()),
     };
     if peer.stage.get() == Stage::Tokens && !Stage::Tokens.allows(header.api) {
-        return Ok(sasl::interrupt(Rc::clone(broker), Rc::clone(peer), header));
+        return Ok(sasl::interrupt(node.clone(), Rc::clone(peer), header));
     }
-    sasl::admit(broker, peer, header.api)?;
-    if let Some(join_request) = &broker.join_request {
-        let context = RequestContext { header, peer: Rc::clone(peer) };
-        return before_quorum::dispatch(broker, join_request, context, reader);
-    }
-    if header.api == ApiKey::MillraceConsole {
-        let context = RequestContext { header, peer: Rc::clone(peer) };
-        return relay::start(Rc::clone(broker), context, reader);
-    }
-    broker.metrics.count_request(header.api, broker.client.stats());
+    sasl::admit(node, peer, header.api)?;
     let context = RequestContext { header, peer: Rc::clone(peer) };
-    tracing::debug!(target: REQUESTS, api = %context.header.api, version = context.version(), bytes, client = %context, "request");
-    let broker = Rc::clone(broker);
-    match context.header.api {
-        _ if broker.controller.is_some() => on_controller::dispatch(broker, context, reader),
-        ApiKey::Produce => produce(&broker, context, reader, FrameInfo { received, bytes }),
-        ApiKey::Fetch => fetch(broker, context, reader, received),
-        _ if broker.authorizer.is_some() => {
-            let response = forward_or_handle(Rc::clone(&broker), context.clone(), reader.clone())?;
-            Ok(authorization::audited(&broker, &context, &reader, response))
+    let api = context.header.api;
+    if api != ApiKey::MillraceConsole && !matches!(node, Service::BeforeQuorum(..)) {
+        node.metrics.count_request(api, node.client.stats());
+        tracing::debug!(target: REQUESTS, %api, version = context.version(), bytes, client = %context, "request");
+    }
+    match node {
+        Service::Broker(broker) => match api {
+            ApiKey::Produce => produce(broker, context, reader, FrameInfo { received, bytes }),
+            ApiKey::Fetch => fetch(Rc::clone(broker), context, reader, received),
+            ApiKey::MillraceConsole => relay::start(Rc::clone(broker), context, reader),
+            _ if broker.authorizer.is_some() => {
+                let response =
+                    forward_or_handle(Rc::clone(broker), context.clone(), reader.clone())?;
+                Ok(authorization::audited(node, &context, &reader, response))
+            }
+            _ => forward_or_handle(Rc::clone(broker), context, reader),
+        },
+        _ if api == ApiKey::MillraceConsole => Err(RequestError::UnsupportedApi(api)),
+        Service::Controller(node) => on_controller::dispatch(Rc::clone(node), context, reader),
+        Service::BeforeQuorum(_, join_request) => {
+            before_quorum::dispatch(node, join_request, context, reader)
         }
-        _ => forward_or_handle(broker, context, reader),
     }
 }
 
@@ -454,9 +315,11 @@ fn forward_or_handle(
     let timer = RequestTimer::start(&broker, &context, false);
     let forwarded = forwarding::start(&broker, &context, &reader);
     let handled = forwarded.unwrap_or_else(|| match context.header.api {
-        ApiKey::StreamsGroupHeartbeat => handle(Rc::clone(&broker), context.clone(), reader)
-            .or_else(|error| streams_group_heartbeat::refuse_huge(broker, context, error)),
-        _ => handle(broker, context, reader),
+        ApiKey::StreamsGroupHeartbeat => {
+            start_on_broker(Rc::clone(&broker), context.clone(), reader)
+                .or_else(|error| streams_group_heartbeat::refuse_huge(broker, context, error))
+        }
+        _ => start_on_broker(broker, context, reader),
     });
     Ok(timer.measure(handled?))
 }
@@ -566,7 +429,7 @@ fn count_errors(metrics: &Metrics, api: ApiKey, response: &impl Wire) {
 
 /// Encodes the response to a request that is not pipelined, with its throttle time.
 fn respond<R: Request>(
-    broker: &Broker,
+    node: &NodeContext,
     context: &RequestContext,
     mut response: R::Response,
 ) -> Outcome {
@@ -574,7 +437,7 @@ fn respond<R: Request>(
     if let Some(field) = R::throttle_time_ms(&mut response) {
         *field = ms.max(*field);
     }
-    encode_response::<R>(&broker.metrics, &context.header, &response)
+    encode_response::<R>(&node.metrics, &context.header, &response)
 }
 
 fn encode_response<R: Request>(

@@ -15,7 +15,7 @@ use millrace_metadata::configs::ResourceKind;
 
 use super::authorization::{Operation, Resource};
 use super::describe_configs::state;
-use super::{Broker, RequestContext, controller_logins, on_shard};
+use super::{NodeContext, RequestContext, Service, controller_logins, on_shard};
 use crate::cluster::connection::{HostPort, NodeErrorCause, broker_address};
 use crate::cluster::login_trial::{Answer, after_restart, try_logins};
 use crate::protocol::messages::describe_configs::{
@@ -82,19 +82,19 @@ fn has_logins(config: &BrokerConfig) -> bool {
 }
 
 /// Begins the regular trials. When this returns, the readiness of the broker reflects whether it has a valid password.
-pub(crate) async fn watch(broker: &Rc<Broker>) {
-    if broker.client.shard() != 0 || !has_logins(&broker.config) {
+pub(crate) async fn watch(node: &Service) {
+    if node.client.shard() != 0 || !has_logins(&node.config) {
         return;
     }
-    if broker.config.cluster.as_ref().is_some_and(|it| it.broker_security.login.is_some()) {
-        try_brokers(broker, &[broker.node_id()]).await;
+    if node.config.cluster.as_ref().is_some_and(|it| it.broker_security.login.is_some()) {
+        try_brokers(node, &[node.node_id()]).await;
     }
-    let (env, broker) = (broker.client.env(), Rc::clone(broker));
+    let (env, node) = (node.client.env(), node.clone());
     env.spawn(async move {
-        let env = broker.client.env();
-        while !broker.client.is_stopping() {
-            try_all(&broker).await;
-            let pause_ms = match broker.node_logins.was_admitted.get() {
+        let env = node.client.env();
+        while !node.client.is_stopping() {
+            try_all(&node).await;
+            let pause_ms = match node.node_logins.was_admitted.get() {
                 Some(false) => LOCKED_OUT_INTERVAL_MS,
                 _ => INTERVAL_MS,
             };
@@ -103,21 +103,21 @@ pub(crate) async fn watch(broker: &Rc<Broker>) {
     });
 }
 
-async fn try_all(broker: &Broker) -> Findings {
-    let of_stores = load_stores(broker).await;
+async fn try_all(node: &NodeContext) -> Findings {
+    let of_stores = load_stores(node).await;
     let ids: Vec<_> = {
-        let image = broker.image();
+        let image = node.image();
         let brokers = image.cluster.brokers.values();
-        brokers.filter(|it| !it.fenced || it.id == broker.node_id()).map(|it| it.id).collect()
+        brokers.filter(|it| !it.fenced || it.id == node.node_id()).map(|it| it.id).collect()
     };
-    let (mut findings, more) = zip(try_brokers(broker, &ids), try_controllers(broker)).await;
+    let (mut findings, more) = zip(try_brokers(node, &ids), try_controllers(node)).await;
     findings.extend(more.into_iter().chain(of_stores));
-    findings.extend(read_logins(broker).await);
+    findings.extend(read_logins(node).await);
     let unreadable = findings.iter().filter(|(kind, _)| *kind == UNUSABLE_LOGIN).count();
-    broker.metrics.counters().set_unreadable_logins(unreadable as u64);
-    let previous = broker.node_logins.latest.replace(findings.clone());
+    node.metrics.counters().set_unreadable_logins(unreadable as u64);
+    let previous = node.node_logins.latest.replace(findings.clone());
     let refusals: Vec<_> = findings.iter().filter(|(kind, _)| *kind == REFUSED).collect();
-    broker.metrics.counters().set_refused_logins(refusals.len() as u64);
+    node.metrics.counters().set_refused_logins(refusals.len() as u64);
     for (_, refusal) in refusals.into_iter().filter(|it| !previous.contains(it)) {
         tracing::warn!(%refusal,
             "a node refuses the configured credentials of this one: restart no node (docs/operate/rotation.md)");
@@ -125,16 +125,16 @@ async fn try_all(broker: &Broker) -> Findings {
     findings
 }
 
-async fn try_brokers(broker: &Broker, ids: &[NodeId]) -> Findings {
-    let cluster = broker.config.cluster.as_ref().filter(|it| is_secured(&it.broker_security));
+async fn try_brokers(node: &NodeContext, ids: &[NodeId]) -> Findings {
+    let cluster = node.config.cluster.as_ref().filter(|it| is_secured(&it.broker_security));
     let Some(cluster) = cluster else { return Findings::new() };
-    let (env, image) = (broker.client.env(), broker.image());
+    let (env, image) = (node.client.env(), node.image());
     let known = ids.iter().filter_map(|id| Some((*id, broker_address(&image, cluster, *id).ok()?)));
     let (ids, addresses): (Vec<_>, Vec<_>) = known.unzip();
     let security = after_restart(env, &cluster.broker_security).await;
     let answers = try_logins(env, &security, &addresses).await;
-    let was_admitted = &broker.node_logins.was_admitted;
-    match ids.iter().zip(&answers).find(|(id, _)| **id == broker.node_id()) {
+    let was_admitted = &node.node_logins.was_admitted;
+    match ids.iter().zip(&answers).find(|(id, _)| **id == node.node_id()) {
         Some((_, Answer::Accepted(_))) => was_admitted.set(Some(true)),
         Some((_, Answer::Refused(NodeErrorCause::Authentication(_)))) => {
             was_admitted.set(was_admitted.get().or(Some(false)));
@@ -144,7 +144,7 @@ async fn try_brokers(broker: &Broker, ids: &[NodeId]) -> Findings {
     // The only broker needs no login. One that was admitted stays ready, or a changed password would take all out of a load balancer.
     let has_peers = image.cluster.brokers.len() > 1;
     let is_locked_out = has_peers && was_admitted.get() == Some(false);
-    broker.metrics.counters().set_locked_out(is_locked_out);
+    node.metrics.counters().set_locked_out(is_locked_out);
     if !has_peers {
         return Findings::new();
     }
@@ -153,10 +153,10 @@ async fn try_brokers(broker: &Broker, ids: &[NodeId]) -> Findings {
     findings
 }
 
-async fn try_controllers(broker: &Broker) -> Findings {
-    let secured = controllers(&broker.config).filter(|(security, _)| is_secured(security));
+async fn try_controllers(node: &NodeContext) -> Findings {
+    let secured = controllers(&node.config).filter(|(security, _)| is_secured(security));
     let Some((security, addresses)) = secured else { return Findings::new() };
-    let env = broker.client.env();
+    let env = node.client.env();
     let answers = try_logins(env, &after_restart(env, security).await, &addresses).await;
     judge(addresses.iter().map(|it| format!("controller {it}")).collect(), &answers)
 }
@@ -173,27 +173,26 @@ fn judge(nodes: Vec<String>, answers: &[Answer]) -> Findings {
 }
 
 /// A trial just after a change of the files must use the new certificates.
-async fn load_stores(broker: &Broker) -> Findings {
+async fn load_stores(node: &NodeContext) -> Findings {
     // The broker of the process looks after them.
-    if broker.controller.is_some() && broker.config.has_broker() {
+    if node.metadata_owner.own_quorum().is_some() && node.config.has_broker() {
         return Findings::new();
     }
-    let (config, current) = (Arc::clone(&broker.config), broker.current_config());
-    match broker.client.env().run_blocking(move || config.tls.refresh_and_check(&current.tls)).await
-    {
+    let (config, current) = (Arc::clone(&node.config), node.current_config());
+    match node.client.env().run_blocking(move || config.tls.refresh_and_check(&current.tls)).await {
         Ok(listeners) => listeners.into_iter().map(|name| (UNUSABLE_STORE, name)).collect(),
         Err(error) => vec![(UNKNOWN, error.to_string())],
     }
 }
 
 /// If the files have no valid login, the trials use the current one, and so say nothing about a restart.
-async fn read_logins(broker: &Broker) -> Findings {
-    let to_brokers = broker.config.cluster.as_ref().map(|it| &it.broker_security);
-    let to_controllers = controllers(&broker.config).map(|it| it.0);
+async fn read_logins(node: &NodeContext) -> Findings {
+    let to_brokers = node.config.cluster.as_ref().map(|it| &it.broker_security);
+    let to_controllers = controllers(&node.config).map(|it| it.0);
     let mut findings = Findings::new();
     for security in to_brokers.into_iter().chain(to_controllers) {
         let Some(source) = security.login_source.clone() else { continue };
-        match broker.client.env().run_blocking(move || source.is_unusable()).await {
+        match node.client.env().run_blocking(move || source.is_unusable()).await {
             Ok(false) => {}
             Ok(true) => findings.push((UNUSABLE_LOGIN, security.listener.clone())),
             Err(error) => findings.push((UNKNOWN, error.to_string())),
@@ -202,55 +201,61 @@ async fn read_logins(broker: &Broker) -> Findings {
     findings
 }
 
-async fn findings(broker: Rc<Broker>, is_fresh: bool) -> Findings {
+async fn findings(node: Service, is_fresh: bool) -> Findings {
     if !is_fresh {
-        return broker.node_logins.latest.borrow().clone();
+        return node.node_logins.latest.borrow().clone();
     }
-    let Some(_request) = broker.node_logins.admit_request() else {
+    let Some(_request) = node.node_logins.admit_request() else {
         return vec![(UNKNOWN, BUSY.to_owned())];
     };
-    Box::pin(try_all(&broker)).await
+    Box::pin(try_all(&node)).await
 }
 
 /// The entries of a controller that runs without a broker.
 async fn of_controller(
-    broker: &Broker,
+    node: &NodeContext,
     id: NodeId,
     request: &DescribeConfigsRequest,
 ) -> Vec<DescribeConfigsResponseConfig> {
-    let secured = controllers(&broker.config).filter(|(security, _)| is_secured(security));
+    let secured = controllers(&node.config).filter(|(security, _)| is_secured(security));
     let Some((security, _)) = secured else { return Vec::new() };
-    let Some(_request) = broker.node_logins.admit_request() else {
+    let Some(_request) = node.node_logins.admit_request() else {
         return vec![state(UNREACHABLE, BUSY.to_owned())];
     };
-    let entries = controller_logins::ask(broker, security, id, request).await;
+    let entries = controller_logins::ask(node, security, id, request).await;
     entries.unwrap_or_else(|cause| vec![state(UNREACHABLE, cause)])
 }
 
 /// Answers a request for the findings. Describe on the cluster suffices, as for the rest of `health --restart`.
 pub(super) async fn describe(
-    broker: &Rc<Broker>,
+    node: &Service,
     context: &RequestContext,
     request: &DescribeConfigsRequest,
 ) -> Option<DescribeConfigsResponse> {
     let [resource] = &request.resources[..] else { return None };
     let [key] = resource.configuration_keys.as_deref()? else { return None };
     let id: NodeId = resource.resource_name.as_str().parse().ok()?;
+    let is_broker = node.broker().is_some();
     let is_asked = ResourceKind(resource.resource_type) == ResourceKind::BROKER
-        && (id == broker.node_id() || broker.controller.is_none())
+        && (id == node.node_id() || is_broker)
         && [LATEST, FRESH].contains(&key.as_str());
     let is_permitted = || {
-        broker.is_authorized(context, Operation::Describe, Resource::Cluster)
-            || (broker.controller.is_some() && broker.may_act_as_broker(&context.peer))
+        node.is_authorized(context, Operation::Describe, Resource::Cluster)
+            || (!is_broker && node.may_act_as_broker(&context.peer))
     };
     if !is_asked || !is_permitted() {
         return None;
     }
     let (is_fresh, mut configs) = (key.as_str() == FRESH, Vec::new());
-    if id != broker.node_id() {
-        configs = Box::pin(of_controller(broker, id, request)).await;
-    } else if has_logins(&broker.config) {
-        let found = on_shard(broker, 0, move |first| findings(first, is_fresh)).await;
+    if id != node.node_id() {
+        configs = Box::pin(of_controller(node, id, request)).await;
+    } else if has_logins(&node.config) {
+        let found = match node.broker() {
+            Some(broker) => {
+                on_shard(broker, 0, move |first| findings(Service::Broker(first), is_fresh)).await
+            }
+            None => findings(node.clone(), is_fresh).await,
+        };
         configs.push(state(TRIED, true.to_string()));
         configs.extend(found.into_iter().map(|(kind, subject)| state(kind, subject)));
     }

@@ -344,7 +344,7 @@ fn add_current_leaders(ctx: &Broker, meta: &RequestContext, response: &mut Produ
             let is_named = |e: &ProduceResponseNodeEndpoint| e.node_id == leader_id;
             let broker = image.cluster.broker(leader_id);
             if let Some(broker) = broker
-                && let Some(endpoint) = ctx.endpoint(broker, &meta.peer)
+                && let Some(endpoint) = broker.endpoint(&meta.peer.listener)
                 && !response.node_endpoints.iter().any(is_named)
             {
                 response.node_endpoints.push(ProduceResponseNodeEndpoint {
@@ -390,7 +390,7 @@ mod tests {
                 ProduceRequest { acks: -1, topic_data: vec![topic], ..Default::default() };
             let frame = request_frame(&request, 12, 7, Some("test")).unwrap().into_bytes();
             let response =
-                dispatch(&client.broker, &client.peer, frame.slice(SIZE_BYTES..), Nanos(0))
+                dispatch(&client.service(), &client.peer, frame.slice(SIZE_BYTES..), Nanos(0))
                     .unwrap();
             assert!(!frame.is_unique());
             client.sleep_ms(10_000).await;

@@ -2,12 +2,12 @@
 //!
 //! Carries one token of the mechanism that SaslHandshake has chosen.
 
-use super::{Broker, RequestContext, sasl};
+use super::{NodeContext, RequestContext, sasl};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 
 pub(super) async fn handle(
-    broker: &Broker,
+    node: &NodeContext,
     context: &RequestContext,
     request: SaslAuthenticateRequest,
 ) -> SaslAuthenticateResponse {
@@ -20,7 +20,7 @@ pub(super) async fn handle(
         let message = "SaslAuthenticate request received after successful authentication";
         return failed(ErrorCode::IllegalSaslState, message);
     }
-    match sasl::answer(broker, &context.peer, &request.auth_bytes).await {
+    match sasl::answer(node, &context.peer, &request.auth_bytes).await {
         Ok(sasl::Answer { token, lifetime_ms }) => SaslAuthenticateResponse {
             auth_bytes: token,
             session_lifetime_ms: lifetime_ms.map_or(0, |ms| ms.try_into().unwrap_or(i64::MAX)),

@@ -18,7 +18,7 @@ use millrace_metadata::record::Endpoint;
 use millrace_metadata::topic_config::TopicConfig;
 
 use super::authorization::Authorizer;
-use super::{Broker, Outcome, Peer, Principal, dispatch};
+use super::{Broker, MetadataOwner, Outcome, Peer, Principal, Service, dispatch};
 use crate::cluster::controller_channel::ControllerChannel;
 use crate::cluster::forwarding::Controllers;
 use crate::metrics::Counters;
@@ -45,9 +45,21 @@ impl Client {
         let (shard, config) = (self.broker.client.clone(), self.broker.config.clone());
         let channel = ControllerChannel::new(shard.env(), Vec::new(), "1".to_owned(), 100);
         let mut broker = Broker::new(shard, config, "cluster", Counters::new(0));
-        broker.controllers = Some(Controllers::new(channel, 1));
-        broker.authorizer = authorizer;
-        Self::new(broker)
+        broker.node.authorizer = authorizer;
+        let mut client = Self::new(broker);
+        client.forward_to(channel);
+        client
+    }
+
+    /// Lets the broker forward requests as in a cluster.
+    pub(crate) fn forward_to(&mut self, channel: ControllerChannel) {
+        let owner = MetadataOwner::Remote(Box::new(Controllers::new(channel, 1)));
+        Rc::get_mut(&mut self.broker).unwrap().node.metadata_owner = owner;
+    }
+
+    /// The broker, as its listeners see it.
+    pub(crate) fn service(&self) -> Service {
+        Service::Broker(Rc::clone(&self.broker))
     }
 
     /// An anonymous client of this broker.
@@ -65,7 +77,7 @@ impl Client {
     pub async fn send_version<R: Request>(&self, request: &R, version: i16) -> R::Response {
         let frame = request_frame(request, version, 7, Some("test")).unwrap().into_bytes();
         let frame = frame.slice(SIZE_BYTES..);
-        let response = dispatch(&self.broker, &self.peer, frame, Nanos(0)).unwrap();
+        let response = dispatch(&self.service(), &self.peer, frame, Nanos(0)).unwrap();
         let (Outcome::Response(frame)
         | Outcome::Produced(frame, _)
         | Outcome::Fetched(frame, ..)
@@ -137,7 +149,7 @@ pub fn run<F>(
     let serve: ShardServer = Box::new(move |client, identity| {
         Box::pin(async move {
             let mut broker = Broker::new(client, config, &identity.cluster_id, Counters::new(0));
-            broker.authorizer = authorizer.or(broker.authorizer.take());
+            broker.node.authorizer = authorizer.or(broker.node.authorizer.take());
             test(Client::new(broker)).await;
             done.set(true);
         })

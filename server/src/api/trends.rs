@@ -80,7 +80,7 @@ impl Trends {
 pub(crate) fn watch(broker: &Rc<Broker>) {
     let env = broker.client.env();
     env.spawn(watch_minutes(Rc::clone(broker)));
-    if broker.client.shard() == 0 && broker.controllers.is_some() {
+    if broker.client.shard() == 0 && !broker.metadata_owner.is_single_node() {
         env.spawn(watch_elections(Rc::clone(broker)));
     }
 }

@@ -7,26 +7,26 @@ use millrace_metadata::controller::call::UnregisterBroker;
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
-use super::{Broker, RequestContext};
+use super::{NodeContext, RequestContext};
 use crate::protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 
 pub(super) async fn handle(
-    broker: &Broker,
+    node: &NodeContext,
     context: &RequestContext,
     request: UnregisterBrokerRequest,
 ) -> UnregisterBrokerResponse {
-    let result = unregister(broker, context, request.broker_id).await;
+    let result = unregister(node, context, request.broker_id).await;
     let ApiError { code: error_code, message: error_message } =
         result.err().unwrap_or(ApiError::NONE);
     UnregisterBrokerResponse { error_code, error_message, ..UnregisterBrokerResponse::default() }
 }
 
 async fn unregister(
-    broker: &Broker,
+    node: &NodeContext,
     context: &RequestContext,
     broker_id: i32,
 ) -> Result<(), ApiError> {
-    broker.authorize(context, Operation::Alter, Resource::Cluster)?;
-    let result = broker.call_controller(UnregisterBroker { broker_id }).await?;
+    node.authorize(context, Operation::Alter, Resource::Cluster)?;
+    let result = node.call_controller(UnregisterBroker { broker_id }).await?;
     result.map_err(|error| ApiError::from(&error))
 }

@@ -6,18 +6,18 @@ use millrace_metadata::controller::call::UnregisterController;
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
-use super::{Broker, RequestContext};
+use super::{NodeContext, RequestContext};
 use crate::protocol::messages::{UnregisterControllerRequest, UnregisterControllerResponse};
 
 pub(super) async fn handle(
-    broker: &Broker,
+    node: &NodeContext,
     context: &RequestContext,
     request: UnregisterControllerRequest,
 ) -> UnregisterControllerResponse {
     let unregister = async {
-        broker.authorize(context, Operation::Alter, Resource::Cluster)?;
+        node.authorize(context, Operation::Alter, Resource::Cluster)?;
         let call = UnregisterController { controller_id: request.controller_id };
-        Ok(ApiError::from(&broker.call_controller(call).await?))
+        Ok(ApiError::from(&node.call_controller(call).await?))
     };
     let error = unregister.await.unwrap_or_else(|error: ApiError| error);
     UnregisterControllerResponse {

@@ -9,7 +9,7 @@ use millrace_metadata::group_config::check_dead_letters_kept;
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
-use super::{Broker, RequestContext};
+use super::{NodeContext, RequestContext};
 use crate::error_mapping::ToErrorCode;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::update_features::{
@@ -21,11 +21,11 @@ const UPGRADE: i8 = 1;
 const SAFE_DOWNGRADE: i8 = 2;
 
 pub(super) async fn handle(
-    broker: &Broker,
+    node: &NodeContext,
     context: &RequestContext,
     request: UpdateFeaturesRequest,
 ) -> UpdateFeaturesResponse {
-    let error = update(broker, context, &request).await.err().unwrap_or(ApiError::NONE);
+    let error = update(node, context, &request).await.err().unwrap_or(ApiError::NONE);
     let has_results = context.version() <= 1 && error == ApiError::NONE;
     let results = if has_results { request.feature_updates } else { Vec::new() };
     let results = results.into_iter().map(|update| UpdateFeaturesResponseFeature {
@@ -42,19 +42,19 @@ pub(super) async fn handle(
 
 /// Stores a feature that a client is about to use, if the metadata only imply it. The release before, which cannot continue with the
 /// client's records, refuses to start from then on.
-pub(super) async fn store_if_implied(broker: &Broker, name: &'static str) {
-    if broker.image().features.is_implied(name) {
+pub(super) async fn store_if_implied(node: &NodeContext, name: &'static str) {
+    if node.image().features.is_implied(name) {
         // If the metadata log is offline, the next start implies the feature again.
-        broker.call_controller(StoreFeature { name }).await.ok();
+        node.call_controller(StoreFeature { name }).await.ok();
     }
 }
 
 async fn update(
-    broker: &Broker,
+    node: &NodeContext,
     context: &RequestContext,
     request: &UpdateFeaturesRequest,
 ) -> Result<(), ApiError> {
-    broker.authorize(context, Operation::Alter, Resource::Cluster).map_err(ApiError::from_code)?;
+    node.authorize(context, Operation::Alter, Resource::Cluster).map_err(ApiError::from_code)?;
     let update = |update: &UpdateFeaturesRequestFeatureUpdate| FeatureUpdate {
         name: update.feature.to_string(),
         level: update.max_version_level,
@@ -62,7 +62,7 @@ async fn update(
     };
     // A quorum always has this level.
     let is_change = |update: &&UpdateFeaturesRequestFeatureUpdate| {
-        broker.controller.is_none()
+        node.metadata_owner.own_quorum().is_none()
             || update.feature != *KRAFT_VERSION
             || update.max_version_level != 1
     };
@@ -70,7 +70,7 @@ async fn update(
         updates: request.feature_updates.iter().filter(is_change).map(update).collect(),
         validate_only: request.validate_only,
     };
-    broker.call_controller(call).await?.map_err(|error| {
+    node.call_controller(call).await?.map_err(|error| {
         let message = format!("No feature was updated, because one update is invalid: {error}");
         ApiError::with_message(error.error_code(), message)
     })
@@ -86,7 +86,7 @@ fn upgrade_type(context: &RequestContext, update: &UpdateFeaturesRequestFeatureU
 
 /// Refuses a safe downgrade that would drop dead letters, which Kafka's controllers would accept.
 pub(super) fn check_before_forwarding(
-    broker: &Broker,
+    node: &NodeContext,
     context: &RequestContext,
     request: &UpdateFeaturesRequest,
 ) -> Result<(), ApiError> {
@@ -94,9 +94,9 @@ pub(super) fn check_before_forwarding(
     let update = request.feature_updates.iter().rfind(|it| it.feature == *SHARE_VERSION);
     if let Some(update) = update.filter(|it| upgrade_type(context, it) == SAFE_DOWNGRADE)
         && let Err(reason) =
-            check_dead_letters_kept(&broker.image(), SHARE_VERSION, update.max_version_level)
+            check_dead_letters_kept(&node.image(), SHARE_VERSION, update.max_version_level)
     {
-        broker.authorize(context, Operation::Alter, Resource::Cluster)?;
+        node.authorize(context, Operation::Alter, Resource::Cluster)?;
         return Err(ApiError::with_message(ErrorCode::InvalidUpdateVersion, reason));
     }
     Ok(())

@@ -35,7 +35,7 @@ pub(crate) fn remember_refusal(
             let owner = owner.filter(|owner| is_duplicate && !owner.iter().any(is_shared));
             let is_proven = is_listening(client.env(), &owner.unwrap_or_default()).await;
             let Some(first) =
-                config.log_dirs.first().filter(|_| is_proven && config.controller.is_none())
+                config.log_dirs.first().filter(|_| is_proven && !config.mode().has_controller())
             else {
                 return Err(error);
             };

@@ -90,7 +90,7 @@ impl MetadataFetcher {
         Self(Rc::new(State {
             env,
             node_id: config.node_id,
-            replica_id: if config.controller.is_some() { -1 } else { config.node_id },
+            replica_id: if config.mode().has_controller() { -1 } else { config.node_id },
             controllers: cluster.controllers.clone(),
             config: cluster.quorum,
             controller_security: cluster.controller_security.clone(),

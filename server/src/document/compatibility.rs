@@ -1,7 +1,7 @@
 //! Generates `docs/reference/apis.md`: the supported APIs and versions, and Kafka's tools. The supported APIs come from the table that
 //! requests are dispatched with.
 
-use crate::api::{SERVED, on_controller};
+use crate::api::{SERVED, SERVED_BY_CONTROLLER};
 use crate::protocol::ApiKey;
 
 /// An API of Kafka 4.4 brokers.
@@ -199,7 +199,7 @@ pub fn markdown() -> String {
         }
     }
     text.push_str(CONTROLLER_INTRODUCTION);
-    for spec in on_controller::SERVED.iter().map(|api| api.spec()) {
+    for spec in SERVED_BY_CONTROLLER.iter().map(|api| api.spec()) {
         let versions = range((spec.min, spec.max));
         text.push_str(&format!("| {} | {} | {versions} |\n", spec.key.code(), spec.name));
     }

@@ -20,7 +20,9 @@ use super::engine_settings::{
 };
 use super::listeners::Addresses;
 use super::{LaunchError, certificates, engine_error, token_keys};
-use crate::api::{Broker, learn_own_password, node_logins};
+use crate::api::{
+    ControllerContext, MetadataOwner, NodeContext, Service, learn_own_password, node_logins,
+};
 use crate::controller::QuorumController;
 use crate::controller::report::ControllerReport;
 use crate::controller::transport::NodeTransport;
@@ -130,32 +132,32 @@ impl ControllerTemplate {
         let client = ShardClient::new(env.clone(), 0, Vec::new(), signals.clone());
         // SCRAM derives the salts of unknown users from it.
         let cluster_id = quorum.status().cluster_id.unwrap_or_else(|| env.random().to_string());
-        let mut broker = Broker::new(client.clone(), Arc::clone(&config), &cluster_id, counters);
+        let mut node = NodeContext::new(client.clone(), Arc::clone(&config), &cluster_id, counters);
         let has_authorizer = config.authorizer.is_some();
-        broker.controller =
-            Some(QuorumController::start(quorum.clone(), client, has_authorizer, report));
-        broker.request_reserve = MemoryBudget::new(CONTROLLER_REQUEST_RESERVE_BYTES);
+        let controller = QuorumController::start(quorum.clone(), client, has_authorizer, report);
+        node.metadata_owner = MetadataOwner::OwnQuorum(Rc::clone(&controller));
+        node.request_reserve = MemoryBudget::new(CONTROLLER_REQUEST_RESERVE_BYTES);
         let request_bytes = config.network.queued_bytes_max.and_then(|bytes| bytes.try_into().ok());
-        broker.frame_budgets = FrameBudgets::new(request_bytes.unwrap_or(CONTROLLER_REQUEST_BYTES));
-        let request_memory = MemoryBudget::new(broker.frame_budgets.main_bytes);
+        node.frame_budgets = FrameBudgets::new(request_bytes.unwrap_or(CONTROLLER_REQUEST_BYTES));
+        let request_memory = MemoryBudget::new(node.frame_budgets.main_bytes);
         let limits = Arc::new(ConnectionLimits::resolve(&config.network));
         let acceptor = Rc::new(Acceptor {
-            broker: Rc::new(broker),
+            node: Service::Controller(Rc::new(ControllerContext { node, controller })),
             request_memory,
             quotas: Arc::new(ConnectionQuotas::new(descriptors_max).with_listeners(&config)),
             limits: RefCell::new((Arc::clone(&config), limits)),
         });
-        token_keys::watch(&acceptor.broker);
+        token_keys::watch(&acceptor.node);
         if config.has_broker() {
             // The broker checks the certificates of its listeners when it has their dynamic settings.
-            certificates::watch(&acceptor.broker);
+            certificates::watch(&acceptor.node);
         } else {
-            certificates::open(&acceptor.broker).await?;
+            certificates::open(&acceptor.node).await?;
         }
         super::shard_server::listen(&acceptor, &addresses).await?;
-        env.spawn(learn_own_password(Rc::clone(&acceptor.broker)));
+        env.spawn(learn_own_password(acceptor.node.clone()));
         if !config.has_broker() {
-            Box::pin(node_logins::watch(&acceptor.broker)).await;
+            Box::pin(node_logins::watch(&acceptor.node)).await;
         }
         Ok(RunningController { quorum, signals })
     }

@@ -32,7 +32,7 @@ pub(super) fn engine_settings(config: &Arc<BrokerConfig>, addresses: &Addresses)
     EngineSettings {
         node_id: config.node_id,
         cluster_id: configured_cluster_id(config),
-        has_controller: config.controller.is_some(),
+        has_controller: config.mode().has_controller(),
         rack: config.rack.clone(),
         log_dirs: config.log_dirs.clone(),
         wal_dirs: config.wal_dirs.clone(),

@@ -25,11 +25,13 @@ pub(super) fn check_metadata_log(config: &BrokerConfig) -> Result<(), LaunchErro
         Some(controller) => {
             (&controller.metadata_dir, config.log_dirs.iter().map(PathBuf::as_path).collect())
         }
-        None => (first, configured.filter(|_| config.cluster.is_none()).into_iter().collect()),
+        None => {
+            (first, configured.filter(|_| !config.mode().is_in_cluster()).into_iter().collect())
+        }
     };
     let expected = used.join(METADATA_DIR);
     let mut ignored = ignored.iter().map(|dir| dir.join(METADATA_DIR));
-    if config.controller.is_none()
+    if !config.mode().has_controller()
         && let Some(found) =
             [expected.clone()].into_iter().chain(ignored.clone()).find(|dir| belongs_to_quorum(dir))
     {
@@ -37,7 +39,7 @@ pub(super) fn check_metadata_log(config: &BrokerConfig) -> Result<(), LaunchErro
     }
     match ignored.find(|found| found.exists() && !expected.exists()) {
         None => Ok(()),
-        Some(found) if config.controller.is_some() => {
+        Some(found) if config.mode().has_controller() => {
             Err(LaunchError::LogOutsideMetadataLogDir { found, expected })
         }
         Some(found) => Err(LaunchError::MetadataLogDir { found, expected }),

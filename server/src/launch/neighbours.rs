@@ -35,9 +35,9 @@ impl Need {
 
 /// Announces the needs of this node until the sockets are closed. It skips those that another node has announced, or a sandbox forbids.
 pub(super) fn announce(config: &BrokerConfig) -> Vec<UnixDatagram> {
-    let of_controller = config.controller.iter().flat_map(|it| &it.listeners);
+    let of_controller = config.controller_listeners();
     let own = config.listeners.iter().chain(of_controller).map(|it| (Need::Listener, it.bind.port));
-    let cluster = config.cluster.iter().filter(|_| config.controller.is_none());
+    let cluster = config.cluster.iter().filter(|_| !config.mode().has_controller());
     let controllers = cluster.flat_map(|it| &it.controllers).filter(|it| it.is_loopback());
     own.chain(controllers.map(|it| (Need::Controller, it.port)))
         .filter(|(_, port)| *port != 0)

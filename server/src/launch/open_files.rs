@@ -62,7 +62,7 @@ impl Descriptors {
         if !config.has_broker() {
             return Ok(Self { files: 0, connections: 0, controller_connections });
         }
-        let in_cluster = if config.cluster.is_some() { PER_SHARD_IN_CLUSTER } else { 0 };
+        let in_cluster = if config.mode().is_in_cluster() { PER_SHARD_IN_CLUSTER } else { 0 };
         let divided =
             Self::divide(limit - of_controller, shards, config.listeners.len(), in_cluster);
         let Self { files, connections, .. } =

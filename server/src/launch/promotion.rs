@@ -24,7 +24,7 @@ use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_
 use super::listeners::{Addresses, reserve, reserve_free_addresses};
 use super::neighbours::Need;
 use super::{certificates, token_keys};
-use crate::api::Broker;
+use crate::api::{NodeContext, Service};
 use crate::cli::Cli;
 use crate::memory_budget::{FrameBudgets, MemoryBudget};
 use crate::metrics::Counters;
@@ -91,7 +91,7 @@ async fn serve_while_free(
     (name, address): (String, SocketAddr),
     awaits_neighbour: bool,
 ) -> io::Result<()> {
-    let (env, port) = (acceptor.broker.client.env(), address.port());
+    let (env, port) = (acceptor.node.client.env(), address.port());
     let announced = async |need: Need| {
         while !need.is_announced(port) {
             env.sleep_until(env.now().plus_ms(NEIGHBOURS_INTERVAL_MS)).await;
@@ -110,7 +110,7 @@ async fn serve_while_free(
         }
         // The socket of a shard would share the address with that of another broker.
         drop(reserve(address)?);
-        let listener = env.listen(address, acceptor.broker.config.network.backlog).await?;
+        let listener = env.listen(address, acceptor.node.config.network.backlog).await?;
         tracing::info!("brokers can join this node at {address}");
         Rc::clone(&acceptor).accept(&listener, &Rc::from(name)).await;
         Ok(())
@@ -139,8 +139,7 @@ impl Promotion {
 
     fn new(cli: &Cli, overrides: [String; 2]) -> Result<Self, Box<dyn Error>> {
         let mut config = quorum_config(cli, &overrides)?;
-        let listeners = config.controller.as_ref().map_or(&[][..], |it| &it.listeners);
-        let (addresses, _) = reserve_free_addresses(listeners)?;
+        let (addresses, _) = reserve_free_addresses(config.controller_listeners())?;
         let is_own = |name: &String| addresses.iter().any(|(own, _)| own == name);
         config.tls.contexts.retain(|name, _| is_own(name));
         config.sasl.listeners.retain(|name, _| is_own(name));
@@ -160,20 +159,19 @@ impl Promotion {
 
     /// Opens the controller listeners beside those of `clients`, whose limits of connections they share.
     pub(super) fn listen(&self, clients: &Acceptor) {
-        let Broker { client, cluster_id, .. } = &*clients.broker;
+        let NodeContext { client, cluster_id, .. } = &*clients.node;
         let config = Arc::clone(&self.config);
-        let mut broker = Broker::new(client.clone(), config, cluster_id, Counters::new(0));
-        broker.join_request = Some(Arc::clone(&self.join_request));
-        broker.frame_budgets = FrameBudgets::new(REQUEST_BYTES);
+        let mut node = NodeContext::new(client.clone(), config, cluster_id, Counters::new(0));
+        node.frame_budgets = FrameBudgets::new(REQUEST_BYTES);
         let limits = Arc::clone(&clients.limits.borrow().1);
         let acceptor = Rc::new(Acceptor {
-            request_memory: MemoryBudget::new(broker.frame_budgets.main_bytes),
-            broker: Rc::new(broker),
+            request_memory: MemoryBudget::new(node.frame_budgets.main_bytes),
+            node: Service::BeforeQuorum(Rc::new(node), Arc::clone(&self.join_request)),
             quotas: Arc::clone(&clients.quotas),
             limits: RefCell::new((Arc::clone(&self.config), limits)),
         });
-        token_keys::watch(&acceptor.broker);
-        certificates::watch(&acceptor.broker);
+        token_keys::watch(&acceptor.node);
+        certificates::watch(&acceptor.node);
         for listener in self.addresses.iter().cloned() {
             let serve = serve_while_free(Rc::clone(&acceptor), listener, self.awaits_neighbour);
             client.env().spawn(async move {

@@ -20,7 +20,9 @@ use super::engine_settings::engine_settings;
 use super::listeners::Addresses;
 use super::promotion::Promotion;
 use super::{LaunchError, certificates, startup_topics, token_keys};
-use crate::api::{Broker, deliver_markers, node_logins, on_shard, serve_other_shards};
+use crate::api::{
+    Broker, MetadataOwner, Service, deliver_markers, node_logins, on_shard, serve_other_shards,
+};
 use crate::cluster::controlled_shutdown::ShutdownRequest;
 use crate::cluster::controller_channel::ControllerChannel;
 use crate::cluster::duplicate_id::remember_refusal;
@@ -159,21 +161,22 @@ impl ServerTemplate {
         let counters = self.counters.get(usize::from(client.shard())).map(Arc::clone);
         let counters = counters.expect("there are counters for every shard");
         let mut broker = Broker::new(client, config, &identity.cluster_id, counters);
-        broker.controllers = controllers_of(&broker);
+        broker.node.metadata_owner = metadata_owner(&broker);
         let request_memory = share_memory(&mut broker, &self.budgets, &self.follower_budgets);
         broker.fetch_sessions = self.fetch_sessions;
+        let broker = Rc::new(broker);
         let acceptor = Rc::new(Acceptor {
-            broker: Rc::new(broker),
+            node: Service::Broker(Rc::clone(&broker)),
             request_memory,
             quotas: self.quotas,
             limits: RefCell::new((self.config, self.limits)),
         });
-        self.console_queues.serve(&acceptor.broker);
-        token_keys::watch(&acceptor.broker);
-        let mut result = certificates::open(&acceptor.broker).await;
-        learn_controller_versions(&acceptor.broker).await;
-        if result.is_ok() && acceptor.broker.client.shard() == 0 {
-            startup_topics::create(&acceptor.broker).await;
+        self.console_queues.serve(&broker);
+        token_keys::watch(&acceptor.node);
+        let mut result = certificates::open(&acceptor.node).await;
+        learn_controller_versions(&broker).await;
+        if result.is_ok() && broker.client.shard() == 0 {
+            startup_topics::create(&broker).await;
             if let Some(promotion) = &self.promotion {
                 promotion.listen(&acceptor);
             }
@@ -182,18 +185,18 @@ impl ServerTemplate {
             result = listen(&acceptor, &self.addresses).await;
         }
         if result.is_ok() {
-            Box::pin(node_logins::watch(&acceptor.broker)).await;
+            Box::pin(node_logins::watch(&acceptor.node)).await;
         }
         drop(self.startup_result.send(result));
         if let Some(store) = self.store {
-            tiering::start(&acceptor.broker, store);
+            tiering::start(&broker, store);
         }
-        spawn_cluster_tasks(&acceptor.broker);
-        acceptor.broker.client.env().spawn(deliver_markers(Rc::clone(&acceptor.broker)));
-        acceptor.broker.client.env().spawn(serve_other_shards(Rc::clone(&acceptor.broker)));
-        let (ctx, admin_queue) = (Rc::clone(&acceptor.broker), self.admin_queue);
-        acceptor.broker.client.env().spawn(async move { admin_queue.serve(ctx).await });
-        log_metrics(&acceptor.broker).await;
+        spawn_cluster_tasks(&broker);
+        broker.client.env().spawn(deliver_markers(Rc::clone(&broker)));
+        broker.client.env().spawn(serve_other_shards(Rc::clone(&broker)));
+        let (ctx, admin_queue) = (Rc::clone(&broker), self.admin_queue);
+        broker.client.env().spawn(async move { admin_queue.serve(ctx).await });
+        log_metrics(&broker).await;
     }
 }
 
@@ -203,17 +206,18 @@ fn share_memory(
     shared: &SharedBudgets,
     by_log_dir: &[SharedBudgets],
 ) -> MemoryBudget {
-    let mut requests = MemoryBudget::new(broker.frame_budgets.main_bytes);
+    let Broker { node, response_memory, .. } = broker;
+    let mut requests = MemoryBudget::new(node.frame_budgets.main_bytes);
     let mut budgets = vec![&mut requests];
-    budgets.extend(broker.frame_budgets.budgets());
-    let log_dirs = broker.client.log_dirs();
-    let (consumers, followers) = broker.response_memory.budgets(log_dirs.count());
+    budgets.extend(node.frame_budgets.budgets());
+    let log_dirs = node.client.log_dirs();
+    let (consumers, followers) = response_memory.budgets(log_dirs.count());
     budgets.extend(consumers);
-    let of_log_dir = &by_log_dir[log_dirs.index_for_shard(broker.client.shard())];
+    let of_log_dir = &by_log_dir[log_dirs.index_for_shard(node.client.shard())];
     for (shared, budgets) in [(shared, budgets), (of_log_dir, vec![followers])] {
-        let client = broker.client.clone();
+        let client = node.client.clone();
         let relay = shared.join(client.shard().into(), client.shards().into(), budgets);
-        broker.client.env().spawn(relay.run(move |task| client.wake_up().foreign_waker(task)));
+        node.client.env().spawn(relay.run(move |task| client.wake_up().foreign_waker(task)));
     }
     requests
 }
@@ -232,20 +236,22 @@ pub(super) async fn listen(
     Ok(())
 }
 
-/// The connection for requests that the controllers of a cluster process. `None` in a single node.
-fn controllers_of(broker: &Broker) -> Option<Controllers> {
-    let cluster = broker.config.cluster.as_ref()?;
+/// In a cluster, this has the connection for the requests that the controllers process.
+fn metadata_owner(broker: &Broker) -> MetadataOwner {
+    let Some(cluster) = &broker.config.cluster else { return MetadataOwner::SingleNode };
     let channel = ControllerChannel::of_broker(&broker.client, cluster, broker.node_id());
-    Some(Controllers::new(channel.with_cluster_id(&broker.cluster_id), broker.node_id()))
+    let channel = channel.with_cluster_id(&broker.cluster_id);
+    MetadataOwner::Remote(Box::new(Controllers::new(channel, broker.node_id())))
 }
 
 /// Learns which versions of forwarded requests to offer. Only shard 0 connects for that, and the others when they have a request.
 async fn learn_controller_versions(broker: &Rc<Broker>) {
-    let Some(controllers) = &broker.controllers else { return };
+    let Some(controllers) = broker.metadata_owner.forwards_to() else { return };
     if broker.client.shard() == 0 {
         return controllers.connect().await;
     }
-    let known = |first: Rc<Broker>| ready(first.controllers.as_ref().map(Controllers::versions));
+    let known =
+        |first: Rc<Broker>| ready(first.metadata_owner.forwards_to().map(Controllers::versions));
     controllers.assume_versions(on_shard(broker, 0, known).await.unwrap_or_default());
 }
 

@@ -19,7 +19,7 @@ pub(super) async fn create(broker: &Rc<Broker>) {
     if topics.is_empty() {
         return;
     }
-    if broker.controllers.is_none() {
+    if broker.metadata_owner.is_single_node() {
         let attempt = async {
             for topic in topics.iter().filter(|topic| is_missing(broker, topic)) {
                 // A failure has been logged, and the background tries again.

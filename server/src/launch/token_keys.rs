@@ -1,14 +1,12 @@
 //! Keeps the keys of the identity providers of OAUTHBEARER listeners up to date.
 
-use std::rc::Rc;
 use std::sync::Arc;
 
 use millrace_config::BrokerConfig;
 use millrace_config::sasl::Users;
 
-use super::certificates::is_responsible;
 use super::{LaunchError, engine_error};
-use crate::api::Broker;
+use crate::api::Service;
 use crate::sasl::oauth::key_source::KeySource;
 
 /// How often the broker checks whether a request is due. Milliseconds.
@@ -33,16 +31,16 @@ pub(super) fn open(config: &BrokerConfig) -> Result<(), LaunchError> {
 }
 
 /// Shard 0 schedules the later requests, which run on other threads.
-pub(super) fn watch(broker: &Rc<Broker>) {
-    for (_, keys) in sources(&broker.config).filter(|_| broker.client.shard() == 0) {
-        broker.client.env().spawn(refresh(Rc::clone(broker), Arc::clone(keys)));
+pub(super) fn watch(node: &Service) {
+    for (_, keys) in sources(&node.config).filter(|_| node.client.shard() == 0) {
+        node.client.env().spawn(refresh(node.clone(), Arc::clone(keys)));
     }
 }
 
-async fn refresh(broker: Rc<Broker>, keys: Arc<KeySource>) {
-    let env = broker.client.env();
+async fn refresh(node: Service, keys: Arc<KeySource>) {
+    let env = node.client.env();
     let mut last = env.now();
-    while is_responsible(&broker) {
+    while node.metadata_owner.refreshes_keys() && !node.client.is_stopping() {
         env.sleep_until(env.now().plus_ms(CHECK_INTERVAL_MS)).await;
         if env.now().ms_since(last) >= keys.interval_ms() {
             let keys = Arc::clone(&keys);

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use millrace_config::controller::Mode;
 use millrace_config::zookeeper::{servers, sign_of_cluster};
 use millrace_config::{BrokerConfig, META_PROPERTIES, properties};
 use millrace_engine::boot::METADATA_DIR;
@@ -25,7 +26,7 @@ pub(super) enum ZooKeeperError {
 /// Refuses a node that would begin a new metadata log although ZooKeeper has its metadata, or that of its cluster.
 pub(super) fn check(config: &BrokerConfig) -> Result<(), ZooKeeperError> {
     // The controllers of another node have the metadata, and the cluster id is compared with theirs.
-    if config.cluster.is_some() && config.controller.is_none() {
+    if config.mode() == Mode::Broker {
         return Ok(());
     }
     let configured = config.settings.explicit("metadata.log.dir").map(|dir| Path::new(dir.trim()));

@@ -20,18 +20,18 @@ use super::disconnect::CloseReason;
 use super::frame_memory::{FrameMemory, FrameNeed};
 use super::session::{NextStep, Session};
 use super::slow_sender::SenderWatch;
-use crate::api::{self, Broker, Peer, activity};
+use crate::api::{self, Broker, Peer, Service, activity};
 use crate::limits::{
-    ACK_POLL_INTERVAL_MS, DIRECT_RECEIVE_BYTES, QUORUM_REQUEST_BYTES_MAX, SEND_BYTES,
-    STALL_CHECK_INTERVAL_MS, STALL_PROGRESS_BYTES_MIN, STALL_TIMEOUT_MS,
+    ACK_POLL_INTERVAL_MS, DIRECT_RECEIVE_BYTES, SEND_BYTES, STALL_CHECK_INTERVAL_MS,
+    STALL_PROGRESS_BYTES_MIN, STALL_TIMEOUT_MS,
 };
-use crate::memory_budget::{MemoryBudget, Reservation};
+use crate::memory_budget::{MemoryBudget, Reservation, ResponseMemory};
 use crate::metrics::AuthenticationResult;
 use crate::stages::{CompletedRequest, QueueClock};
 
 /// An established connection.
 pub struct Connection<S> {
-    pub(super) broker: Rc<Broker>,
+    pub(super) node: Service,
     pub(super) stream: S,
     pub(super) peer: Rc<Peer>,
     pub(super) session: RefCell<Session>,
@@ -70,13 +70,11 @@ struct AckProgress {
 impl<S: StreamSocket> Connection<S> {
     /// Creates the state of a new connection. `budget` limits the memory of its requests.
     #[must_use]
-    pub fn new(broker: Rc<Broker>, stream: S, peer: Rc<Peer>, budget: &MemoryBudget) -> Self {
-        let least = if broker.controller.is_some() { QUORUM_REQUEST_BYTES_MAX } else { 0 };
-        let session =
-            RefCell::new(Session::new(broker.config.network.request_bytes_max.max(least)));
-        let now = broker.client.env().now();
+    pub fn new(node: Service, stream: S, peer: Rc<Peer>, budget: &MemoryBudget) -> Self {
+        let session = RefCell::new(Session::new(node.request_bytes_max()));
+        let now = node.client.env().now();
         Self {
-            broker,
+            node,
             stream,
             peer,
             session,
@@ -101,11 +99,11 @@ impl<S: StreamSocket> Connection<S> {
         let send = pin!(self.send());
         let watch_idleness = pin!(self.watch_idleness());
         let watch_stalled = pin!(self.watch_stalled());
-        let watch_sender = pin!(self.sender.run(self.broker.client.env(), &self.stream));
+        let watch_sender = pin!(self.sender.run(self.node.client.env(), &self.stream));
         let reason = race_woken([receive, send, watch_idleness, watch_stalled, watch_sender]).await;
-        self.broker.close_share_sessions(&self.peer);
+        self.node.close_sessions(&self.peer);
         if reason.is_error() && !self.peer.is_authenticated() {
-            self.broker.metrics.count_authentication(AuthenticationResult::Failed);
+            self.node.metrics.count_authentication(AuthenticationResult::Failed);
         }
         // Shutting down fails if the client has already closed the connection.
         match reason {
@@ -117,19 +115,19 @@ impl<S: StreamSocket> Connection<S> {
     }
 
     pub(super) fn now(&self) -> Nanos {
-        self.broker.client.env().now()
+        self.node.client.env().now()
     }
 
     /// Receives and starts requests.
     async fn receive(&self, shared: Reservation) -> CloseReason {
         let mut frame_memory =
-            FrameMemory::new(shared, self.broker.frame_budgets.growing.reservation());
+            FrameMemory::new(shared, self.node.frame_budgets.growing.reservation());
         loop {
             match self.receive_step(&mut frame_memory).await {
                 Ok(()) => {}
                 Err(CloseReason::ClosedByClient) => {
                     let is_truncated = self.session.borrow().has_partial_frame();
-                    self.broker.close_share_sessions(&self.peer);
+                    self.node.close_sessions(&self.peer);
                     // The client may still read the responses to earlier requests.
                     self.await_responses().await;
                     return if is_truncated {
@@ -161,7 +159,7 @@ impl<S: StreamSocket> Connection<S> {
             && let Some(until) = self.peer.take_pause()
         {
             self.is_paused.set(true);
-            self.broker.client.env().sleep_until(until).await;
+            self.node.client.env().sleep_until(until).await;
             self.is_paused.set(false);
             self.last_progress.set(self.now());
             return Ok(());
@@ -178,7 +176,7 @@ impl<S: StreamSocket> Connection<S> {
         let next = self.session.borrow_mut().next_step()?;
         match next {
             NextStep::Begin { frame, is_pipelined } => {
-                if self.broker.client.is_stopping() {
+                if self.node.client.is_stopping() {
                     return Err(CloseReason::BrokerStopping);
                 }
                 // Produce requests hold their memory until followers have fetched, so fetches and heartbeats must not wait
@@ -189,13 +187,13 @@ impl<S: StreamSocket> Connection<S> {
                 let need = FrameNeed { bytes, frame_bytes: bytes, received_bytes: bytes, api_key };
                 self.reserve(frame_memory, need).await?;
                 let bytes = frame_memory.transfer(&mut self.request_memory.borrow_mut(), bytes);
-                if is_pipelined {
-                    self.pace(bytes);
-                } else {
-                    self.await_acknowledged().await?;
+                match self.node.broker() {
+                    Some(broker) if is_pipelined => self.pace(broker, bytes),
+                    Some(broker) => self.await_acknowledged(&broker.response_memory).await?,
+                    None => {}
                 }
                 let queued_since = self.queue_clock.queued_since();
-                let response = api::dispatch(&self.broker, &self.peer, frame, queued_since)?;
+                let response = api::dispatch(&self.node, &self.peer, frame, queued_since)?;
                 let response = frame_memory.lend(response);
                 self.session.borrow_mut().push(response, bytes, is_pipelined);
             }
@@ -249,11 +247,11 @@ impl<S: StreamSocket> Connection<S> {
     }
 
     /// Counts a Produce request that is about to start, which may begin a pause.
-    fn pace(&self, bytes: usize) {
+    fn pace(&self, broker: &Broker, bytes: usize) {
         let (now, is_sent_ahead) = (self.last_progress.get(), !self.session.borrow().is_idle());
-        let pause = self.broker.pacer.borrow_mut().record_produce(now, bytes, is_sent_ahead);
+        let pause = broker.pacer.borrow_mut().record_produce(now, bytes, is_sent_ahead);
         if let Some(pause) = pause {
-            self.broker.client.env().defer_wake_ups(pause);
+            self.node.client.env().defer_wake_ups(pause);
         }
     }
 
@@ -264,24 +262,23 @@ impl<S: StreamSocket> Connection<S> {
         let now = self.now();
         self.queue_clock.record_received(now);
         self.last_progress.set(now);
-        self.broker.metrics.count_received(count);
+        self.node.metrics.count_received(count);
         Ok(())
     }
 
     /// While memory for responses is scarce, delays the next request until the client has acknowledged all
     /// bytes sent to it. TCP does not report this, so the socket is polled.
-    async fn await_acknowledged(&self) -> Result<(), CloseReason> {
-        let memory = &self.broker.response_memory;
+    async fn await_acknowledged(&self, memory: &ResponseMemory) -> Result<(), CloseReason> {
         let is_scarce = || {
             !(memory.active_readers().is_mostly_free()
                 && memory.unproven_readers().is_mostly_free())
         };
         while self.has_sent_records.get() && is_scarce() && !self.stream.is_all_acknowledged()? {
-            if self.broker.client.is_stopping() {
+            if self.node.client.is_stopping() {
                 return Err(CloseReason::BrokerStopping);
             }
             let next_poll = self.now().plus_ms(ACK_POLL_INTERVAL_MS);
-            self.broker.client.env().sleep_until(next_poll).await;
+            self.node.client.env().sleep_until(next_poll).await;
         }
         let is_reading = || {
             memory.active_readers().used() == 0
@@ -291,8 +288,8 @@ impl<S: StreamSocket> Connection<S> {
         Ok(())
     }
 
-    fn record_completed(&self, completed: &[CompletedRequest], now: Nanos) {
-        let mut stages = self.broker.stages.borrow_mut();
+    fn record_completed(&self, broker: &Broker, completed: &[CompletedRequest], now: Nanos) {
+        let mut stages = broker.stages.borrow_mut();
         for request in completed {
             stages.record_response(request, now);
             activity::record_response(&self.peer, request, now);
@@ -311,8 +308,10 @@ impl<S: StreamSocket> Connection<S> {
             if !responses.parts.is_empty() {
                 let now = self.now();
                 self.last_progress.set(now);
-                self.record_completed(&responses.completed, now);
-                self.broker.pacer.borrow_mut().record_responses(responses.bytes);
+                if let Some(broker) = self.node.broker() {
+                    self.record_completed(broker, &responses.completed, now);
+                    broker.pacer.borrow_mut().record_responses(responses.bytes);
+                }
                 if let Some(memory) = responses.memory {
                     self.has_sent_records.set(true);
                     self.in_flight.replace(Some(InFlightResponse { started: now, memory }));
@@ -323,7 +322,7 @@ impl<S: StreamSocket> Connection<S> {
                 }
                 self.in_flight.take();
                 self.last_progress.set(self.now());
-                self.broker.metrics.count_sent(responses.bytes);
+                self.node.metrics.count_sent(responses.bytes);
             }
             self.is_sending.set(false);
             self.progress.raise();
@@ -338,12 +337,12 @@ impl<S: StreamSocket> Connection<S> {
     /// Returns when no byte has been received or sent for `connections.max.idle.ms`. Time during which the
     /// client waits for a response or is paused does not count.
     async fn watch_idleness(&self) -> CloseReason {
-        let Some(idle_ms) = self.broker.config.network.idle_ms_max else {
+        let Some(idle_ms) = self.node.config.network.idle_ms_max else {
             return std::future::pending().await;
         };
         loop {
             let deadline = self.last_progress.get().plus_ms(idle_ms);
-            self.broker.client.env().sleep_until(deadline).await;
+            self.node.client.env().sleep_until(deadline).await;
             let is_processing = !self.session.borrow().is_idle() && !self.is_sending.get();
             if is_processing || self.is_paused.get() {
                 self.last_progress.set(self.now());
@@ -372,7 +371,7 @@ impl<S: StreamSocket> Connection<S> {
         let mut last: Option<AckProgress> = None;
         loop {
             let next_check = self.now().plus_ms(STALL_CHECK_INTERVAL_MS);
-            self.broker.client.env().sleep_until(next_check).await;
+            self.node.client.env().sleep_until(next_check).await;
             let mut response = self.in_flight.borrow_mut();
             let response = response.as_mut().filter(|response| response.started == started)?;
             let budget = response.memory.budget();

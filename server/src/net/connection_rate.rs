@@ -13,7 +13,7 @@ use millrace_metadata::access::Quotas;
 use millrace_metadata::quota_kind::{IP, QuotaKind};
 
 use super::listener::resolve_host;
-use crate::api::{Broker, Rate};
+use crate::api::{NodeContext, Rate};
 
 const KIND: QuotaKind = QuotaKind::Connection;
 /// How many refused connections of a listener a shard keeps open to slow their clients down.
@@ -24,7 +24,7 @@ type AddressQuotas = BTreeMap<Option<IpAddr>, f64>;
 
 /// The limits of one listener on one shard. All shards share the usage.
 pub(super) struct ConnectionRates<'a> {
-    broker: &'a Broker,
+    node: &'a NodeContext,
     listener: &'a str,
     windows: QuotaWindows,
     /// The metadata that `addresses` come from.
@@ -35,11 +35,11 @@ pub(super) struct ConnectionRates<'a> {
 }
 
 impl<'a> ConnectionRates<'a> {
-    pub(super) fn new(broker: &'a Broker, listener: &'a str) -> Self {
+    pub(super) fn new(node: &'a NodeContext, listener: &'a str) -> Self {
         Self {
-            broker,
+            node,
             listener,
-            windows: QuotaWindows::of(&broker.config.settings),
+            windows: QuotaWindows::of(&node.config.settings),
             source: Arc::default(),
             addresses: AddressQuotas::new(),
             held: Rc::default(),
@@ -48,11 +48,11 @@ impl<'a> ConnectionRates<'a> {
 
     /// Returns a new connection when the listener and the broker are within their limits, unless its address exceeds its quota.
     pub(super) async fn admit(&mut self, stream: EnvStream) -> Option<EnvStream> {
-        let env = self.broker.client.env();
+        let env = self.node.client.env();
         if let Some(address) = stream.peer_addr().map(|address| address.ip().to_canonical())
             && let Some(rate) = self.quota_of(address).await
         {
-            let excess_ms = rate.excess_ms(&self.broker.client, 1.0);
+            let excess_ms = rate.excess_ms(&self.node.client, 1.0);
             if excess_ms > 0 {
                 tracing::warn!(client = %address, reason = "connection_creation_rate exceeded", "connection refused");
                 let throttle_ms = excess_ms.min(self.windows.sample_ms);
@@ -60,18 +60,18 @@ impl<'a> ConnectionRates<'a> {
                 self.refuse(stream, throttle_ms);
                 return None;
             }
-            let _within_limit = rate.record(&self.broker.client, 1.0);
+            let _within_limit = rate.record(&self.node.client, 1.0);
         }
         let wait_ms = self.record();
         if wait_ms > 0 {
-            self.broker.metrics.count_throttle(KIND, wait_ms);
+            self.node.metrics.count_throttle(KIND, wait_ms);
             env.sleep_until(env.now().plus_ms(wait_ms)).await;
         }
         Some(stream)
     }
 
     fn record_refusal(&self, address: IpAddr, throttle_ms: u64) {
-        let (activity, now) = (&self.broker.activity, self.broker.client.env().now());
+        let (activity, now) = (&self.node.activity, self.node.client.env().now());
         let limit = || match self.addresses.get(&Some(address)) {
             Some(value) => Some((format!("{IP}={address}"), *value)),
             None => Some((format!("{IP}=<default>"), *self.addresses.get(&None)?)),
@@ -83,11 +83,11 @@ impl<'a> ConnectionRates<'a> {
 
     /// Like Kafka, closes the connection only after the throttle time, so that its client does not try again at once.
     fn refuse(&self, stream: EnvStream, throttle_ms: u64) {
-        self.broker.metrics.count_throttle(KIND, throttle_ms);
-        self.broker.metrics.connection_refused();
+        self.node.metrics.count_throttle(KIND, throttle_ms);
+        self.node.metrics.connection_refused();
         if Rc::strong_count(&self.held) <= HELD_MAX {
-            let (env, held) = (self.broker.client.env().clone(), Rc::clone(&self.held));
-            self.broker.client.env().spawn(async move {
+            let (env, held) = (self.node.client.env().clone(), Rc::clone(&self.held));
+            self.node.client.env().spawn(async move {
                 env.sleep_until(env.now().plus_ms(throttle_ms)).await;
                 drop((stream, held));
             });
@@ -96,26 +96,26 @@ impl<'a> ConnectionRates<'a> {
 
     /// Counts a connection for the listener and the broker. Returns how long it has to wait.
     fn record(&self) -> u64 {
-        let config = self.broker.current_config();
+        let config = self.node.current_config();
         let is_for_brokers = protected_listener(&config) == Some(self.listener);
         let of_broker = (!is_for_brokers).then_some(config.network.connection_rate_max);
         let of_listener = listener_connection_rate(&config.settings, self.listener);
         let record = |owner: Option<&str>, limit: Option<u32>| {
             let limit = limit.filter(|limit| *limit < i32::MAX.unsigned_abs())?;
             let rate = Rate::new(KIND, owner, f64::from(limit.max(1)), self.windows.sample_ms);
-            Some(rate.record(&self.broker.client, 1.0))
+            Some(rate.record(&self.node.client, 1.0))
         };
         record(None, of_broker).max(record(Some(self.listener), of_listener)).unwrap_or(0)
     }
 
     async fn quota_of(&mut self, address: IpAddr) -> Option<Rate> {
-        if !self.broker.client.has_quotas() {
+        if !self.node.client.has_quotas() {
             return None;
         }
-        let quotas = Arc::clone(&self.broker.image().quotas);
+        let quotas = Arc::clone(&self.node.image().quotas);
         if !Arc::ptr_eq(&self.source, &quotas) {
             let source = Arc::clone(&quotas);
-            match self.broker.client.env().run_blocking(move || resolve(&source)).await {
+            match self.node.client.env().run_blocking(move || resolve(&source)).await {
                 Ok(addresses) => (self.source, self.addresses) = (quotas, addresses),
                 Err(error) => tracing::warn!(%error, "cannot apply new connection limits"),
             }

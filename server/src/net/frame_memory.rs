@@ -11,7 +11,6 @@
 
 use std::future::pending;
 
-use millrace_config::quotas::protected_listener;
 use millrace_io::event::race;
 use millrace_io::network::StreamSocket;
 
@@ -20,18 +19,6 @@ use super::disconnect::CloseReason;
 use crate::api::ResponseFuture;
 use crate::limits::{ACK_POLL_INTERVAL_MS, MEMORY_WAIT_MS};
 use crate::memory_budget::{MemoryBudget, Reservation};
-use crate::protocol::ApiKey;
-
-/// The requests between brokers that can be large, and that producers wait for.
-const RESERVE_APIS: [ApiKey; 4] = [
-    ApiKey::Fetch,
-    ApiKey::OffsetForLeaderEpoch,
-    ApiKey::AddPartitionsToTxn,
-    ApiKey::WriteTxnMarkers,
-];
-
-/// The requests to a controller that can be large, and that elections and producers wait for.
-const CONTROLLER_RESERVE_APIS: [ApiKey; 2] = [ApiKey::MillraceQuorum, ApiKey::AlterPartition];
 
 /// The largest frame for the slot of a shard: the default request size of clients, with headers.
 const USUAL_FRAME_BYTES_MAX: usize = (1024 + 64) * 1024;
@@ -146,7 +133,7 @@ impl<S: StreamSocket> Connection<S> {
         FrameNeed { bytes, frame_bytes, received_bytes, api_key }: FrameNeed,
         is_oversize: bool,
     ) -> Result<(), CloseReason> {
-        let (budgets, main) = (&self.broker.frame_budgets, memory.main.budget().clone());
+        let (budgets, main) = (&self.node.frame_budgets, memory.main.budget().clone());
         let usual = async {
             let may_grow = bytes < frame_bytes && bytes <= budgets.growing.max();
             let step = grow_if(may_grow, &mut memory.growing, bytes);
@@ -156,8 +143,9 @@ impl<S: StreamSocket> Connection<S> {
         let oversize = reserve_if(is_oversize, &budgets.oversize, frame_bytes);
         // These are only evaluated if the frame has to wait.
         let alternatives = async {
-            let reserve = &self.broker.request_reserve;
-            let reserve = reserve_if(self.may_use_reserve(api_key), reserve, frame_bytes);
+            let reserve = &self.node.request_reserve;
+            let is_urgent = self.node.may_use_reserve(&self.peer, api_key);
+            let reserve = reserve_if(is_urgent, reserve, frame_bytes);
             race(reserve, self.bypass(&main, frame_bytes, received_bytes)).await
         };
         let reserved = async { Ok(race(usual, race(oversize, alternatives)).await) };
@@ -181,14 +169,10 @@ impl<S: StreamSocket> Connection<S> {
             self.progress.wait().await;
         }
         let arrived = async {
-            let budget = &self.broker.frame_budgets.arrived;
+            let budget = &self.node.frame_budgets.arrived;
             let fits = frame_bytes <= budget.max();
             while fits && received_bytes + self.stream.unread_bytes().unwrap_or(0) < frame_bytes {
-                self.broker
-                    .client
-                    .env()
-                    .sleep_until(self.now().plus_ms(ACK_POLL_INTERVAL_MS))
-                    .await;
+                self.node.client.env().sleep_until(self.now().plus_ms(ACK_POLL_INTERVAL_MS)).await;
             }
             reserve_if(fits, budget, frame_bytes).await
         };
@@ -200,24 +184,10 @@ impl<S: StreamSocket> Connection<S> {
     async fn await_standstill(&self, budget: &MemoryBudget) {
         loop {
             let served = budget.served_count();
-            self.broker.client.env().sleep_until(self.now().plus_ms(MEMORY_WAIT_MS)).await;
+            self.node.client.env().sleep_until(self.now().plus_ms(MEMORY_WAIT_MS)).await;
             if budget.served_count() == served {
                 return;
             }
         }
-    }
-
-    /// Only the decoded request shows whether it comes from a broker, so the listener and the principal decide.
-    fn may_use_reserve(&self, api_key: Option<[u8; 2]>) -> bool {
-        let is_one_of =
-            |apis: &[ApiKey]| apis.iter().any(|api| Some(api.code().to_be_bytes()) == api_key);
-        let is_urgent = if self.broker.controller.is_some() {
-            is_one_of(&CONTROLLER_RESERVE_APIS)
-        } else {
-            is_one_of(&RESERVE_APIS)
-                && protected_listener(&self.broker.config)
-                    .is_none_or(|it| it == &*self.peer.listener)
-        };
-        is_urgent && self.broker.may_act_as_broker(&self.peer)
     }
 }

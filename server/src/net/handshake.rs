@@ -12,9 +12,9 @@ use crate::limits::HANDSHAKE_RECEIVE_BYTES;
 impl<S: StreamSocket> Connection<S> {
     /// Receives and starts requests until the client is authenticated.
     pub(super) async fn authenticate(&self) -> Result<(), CloseReason> {
-        let timeout_ms = self.broker.config.network.handshake_timeout_ms;
+        let timeout_ms = self.node.config.network.handshake_timeout_ms;
         let timeout = async {
-            self.broker.client.env().sleep_until(self.now().plus_ms(timeout_ms)).await;
+            self.node.client.env().sleep_until(self.now().plus_ms(timeout_ms)).await;
             Err(CloseReason::HandshakeTimeout(timeout_ms))
         };
         race(self.receive_handshake(), timeout).await
@@ -22,7 +22,7 @@ impl<S: StreamSocket> Connection<S> {
 
     /// One frame at a time, because each changes what the next one may be.
     async fn receive_handshake(&self) -> Result<(), CloseReason> {
-        let bytes_max = self.broker.sasl.frame_bytes_max(&self.peer);
+        let bytes_max = self.node.sasl.frame_bytes_max(&self.peer);
         let mut memory = None;
         loop {
             self.await_responses().await;
@@ -31,7 +31,7 @@ impl<S: StreamSocket> Connection<S> {
             }
             let frame = self.session.borrow_mut().next_handshake_frame(bytes_max)?;
             if let Some(frame) = frame {
-                let response = api::dispatch(&self.broker, &self.peer, frame, self.now())?;
+                let response = api::dispatch(&self.node, &self.peer, frame, self.now())?;
                 self.session.borrow_mut().push(response, 0, false);
                 continue;
             }
@@ -41,13 +41,13 @@ impl<S: StreamSocket> Connection<S> {
                 memory = None;
             } else if memory.is_none() {
                 let frame_bytes = self.session.borrow().announced_bytes();
-                let budget = self.broker.sasl.memory(&self.peer.listener, frame_bytes);
+                let budget = self.node.sasl.memory(&self.peer.listener, frame_bytes);
                 // The buffer doubles when it grows.
                 memory = Some(HandshakeMemory::reserve(&budget, 2 * frame_bytes).await);
             }
             let receive = self.stream.recv_up_to(HANDSHAKE_RECEIVE_BYTES);
             let received = match &mut memory {
-                Some(memory) => memory.watch(self.broker.client.env(), receive).await??,
+                Some(memory) => memory.watch(self.node.client.env(), receive).await??,
                 None => receive.await?,
             };
             self.record_received(received.len())?;

@@ -26,7 +26,7 @@ use super::connection::Connection;
 use super::connection_rate::ConnectionRates;
 use super::disconnect::{CloseReason, log_disconnect};
 use super::tls::TlsListener;
-use crate::api::{Broker, Peer, Principal};
+use crate::api::{Peer, Principal, Service};
 use crate::limits::{ACCEPT_PAUSE_MS, BROKER_DESCRIPTORS_DIVISOR, BROKER_DESCRIPTORS_MAX};
 use crate::memory_budget::MemoryBudget;
 
@@ -101,7 +101,7 @@ impl ConnectionQuotas {
     /// Also counts the connections of each listener, and protects the one between brokers.
     #[must_use]
     pub fn with_listeners(self, config: &BrokerConfig) -> Self {
-        let of_controller = config.controller.iter().flat_map(|controller| &controller.listeners);
+        let of_controller = config.controller_listeners();
         let per_listener = config
             .listeners
             .iter()
@@ -217,8 +217,8 @@ impl Drop for ConnectionPermit {
 
 /// Accepts the connections of one shard.
 pub struct Acceptor {
-    /// The broker that serves the connections.
-    pub broker: Rc<Broker>,
+    /// The broker or controller that serves the connections.
+    pub node: Service,
     /// The memory budget for requests.
     pub request_memory: MemoryBudget,
     /// Limits on the number of connections, shared by all shards.
@@ -233,9 +233,11 @@ impl Acceptor {
     /// # Errors
     /// The error of the operating system if the address cannot be bound.
     pub async fn listen(self: &Rc<Self>, name: &str, address: SocketAddr) -> io::Result<()> {
-        let env = self.broker.client.env();
-        let listener = env.listen(address, self.broker.config.network.backlog).await?;
-        self.broker.acceptor.get_or_init(|| Rc::<Self>::downgrade(self));
+        let env = self.node.client.env();
+        let listener = env.listen(address, self.node.config.network.backlog).await?;
+        if let Some(broker) = self.node.broker() {
+            broker.acceptor.get_or_init(|| Rc::<Self>::downgrade(self));
+        }
         let (acceptor, name) = (Rc::clone(self), Rc::from(name));
         env.spawn(async move { acceptor.accept(&listener, &name).await });
         Ok(())
@@ -243,10 +245,10 @@ impl Acceptor {
 
     /// Accepts connections until the future is dropped.
     pub(crate) async fn accept(self: Rc<Self>, listener: &EnvListener, name: &Rc<str>) {
-        let env = self.broker.client.env();
-        let tls = TlsListener::new(&self.broker.config, name).map(Rc::new);
+        let env = self.node.client.env();
+        let tls = TlsListener::new(&self.node.config, name).map(Rc::new);
         let mut is_paused = false;
-        let mut rates = ConnectionRates::new(&self.broker, name);
+        let mut rates = ConnectionRates::new(&self.node, name);
         loop {
             self.wait_below_limit(name, &mut is_paused).await;
             match listener.accept().await {
@@ -280,7 +282,7 @@ impl Acceptor {
         listener: &str,
         is_paused: &mut bool,
     ) -> Arc<ConnectionLimits> {
-        let env = self.broker.client.env();
+        let env = self.node.client.env();
         loop {
             let limits = self.current_limits().await;
             let own_max = self.listener_max(listener);
@@ -305,20 +307,19 @@ impl Acceptor {
     }
 
     fn listener_max(&self, listener: &str) -> u32 {
-        listener_connections_max(&self.broker.current_config().settings, listener)
-            .unwrap_or(u32::MAX)
+        listener_connections_max(&self.node.current_config().settings, listener).unwrap_or(u32::MAX)
     }
 
     /// The limits of the current configuration.
     async fn current_limits(&self) -> Arc<ConnectionLimits> {
-        let config = self.broker.current_config();
+        let config = self.node.current_config();
         let (source, limits) = self.limits.borrow().clone();
         if Arc::ptr_eq(&source, &config) || source.network == config.network {
             return limits;
         }
         let network = config.network.clone();
         let resolve = move || Arc::new(ConnectionLimits::resolve(&network));
-        let limits = match self.broker.client.env().run_blocking(resolve).await {
+        let limits = match self.node.client.env().run_blocking(resolve).await {
             Ok(limits) => limits,
             Err(error) => {
                 tracing::warn!(%error, "cannot apply new connection limits");
@@ -343,24 +344,24 @@ impl Acceptor {
             match permit.and_then(|it| it.on_listener(listener, self.listener_max(listener))) {
                 Ok(permit) => permit,
                 Err(reason) => {
-                    self.broker.metrics.connection_refused();
+                    self.node.metrics.connection_refused();
                     let client = address.map(|address| address.to_string());
                     tracing::warn!(client, %reason, "connection refused");
                     return;
                 }
             };
-        if let Err(error) = stream.configure(socket_options(&self.broker.config)) {
+        if let Err(error) = stream.configure(socket_options(&self.node.config)) {
             tracing::debug!(%error, "cannot configure the socket of a new connection");
             return;
         }
         let (acceptor, listener) = (Rc::clone(self), Rc::clone(listener));
-        let has_sasl = self.broker.config.sasl.listeners.contains_key(&*listener);
+        let has_sasl = self.node.config.sasl.listeners.contains_key(&*listener);
         let state = move |principal| {
             let peer = Rc::new(Peer::new(address, listener, principal));
             Established { peer, permit, received: BytesMut::new() }
         };
-        let env = self.broker.client.env();
-        self.broker.metrics.connection_opened();
+        let env = self.node.client.env();
+        self.node.metrics.connection_opened();
         // Each transport has its own kind of task, so plaintext does not pay for TLS.
         match tls {
             None => env.spawn(async move {
@@ -369,7 +370,7 @@ impl Acceptor {
                     .await;
             }),
             Some(tls) => env.spawn(async move {
-                match tls.accept(acceptor.broker.client.env(), stream).await {
+                match tls.accept(acceptor.node.client.env(), stream).await {
                     // A handshake does not need the memory of a connection.
                     Ok((stream, principal)) => {
                         Box::pin(acceptor.run_tls(stream, state(principal))).await
@@ -386,9 +387,9 @@ impl Acceptor {
         stream: S,
         state: &mut Established,
     ) -> Option<(ShardId, S)> {
-        let Self { broker, request_memory, .. } = self;
+        let Self { node, request_memory, .. } = self;
         let connection =
-            Connection::new(Rc::clone(broker), stream, Rc::clone(&state.peer), request_memory);
+            Connection::new(node.clone(), stream, Rc::clone(&state.peer), request_memory);
         connection.session.borrow_mut().return_buffer(std::mem::take(&mut state.received));
         let reason = connection.run(request_memory.reservation()).await;
         let CloseReason::Relocated(to) = reason else {
@@ -400,13 +401,11 @@ impl Acceptor {
     }
 
     fn record_end(&self, peer: &Peer, reason: &CloseReason) {
-        self.broker.metrics.connection_closed();
+        self.node.metrics.connection_closed();
         if reason.is_error() {
-            self.broker.metrics.connection_failed();
+            self.node.metrics.connection_failed();
         }
-        if let Some((controller, client)) = self.broker.controller.as_ref().zip(peer.address) {
-            controller.fencing.on_disconnect(client);
-        }
+        self.node.on_disconnect(peer);
         log_disconnect(peer, reason);
     }
 }

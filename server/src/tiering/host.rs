@@ -106,7 +106,7 @@ impl Host for BrokerHost {
     }
 
     fn is_single_node(&self) -> bool {
-        self.broker.config.cluster.is_none()
+        !self.broker.config.mode().is_in_cluster()
     }
 
     fn settings(&self) -> TieringSettings {

@@ -46,7 +46,7 @@ pub fn start(broker: &Rc<Broker>, source: StoreSource) {
             store
         }
     };
-    if broker.config.cluster.is_some() {
+    if broker.config.mode().is_in_cluster() {
         host.spawn(create_metadata_topic(Rc::clone(&host)));
     }
     let tiering = Tiering::new(host, store, config.store.clone());

@@ -25,7 +25,7 @@ pub(super) fn apply(environment: &Environment, loaded: &mut LoadedConfig) {
     for entry in entries.filter(|entry| !entry.is_empty()) {
         match parse(entry) {
             Ok(mut topic) => {
-                if config.cluster.is_none() && config.has_broker() && topic.replication_factor > 1 {
+                if !config.mode().is_in_cluster() && topic.replication_factor > 1 {
                     warn(format!(
                         "{} gets one replica, because there is only one broker",
                         topic.name

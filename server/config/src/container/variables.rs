@@ -239,7 +239,7 @@ impl Variables {
     ) -> Result<LoadedConfig, ConfigErrors> {
         let Some(variable) = self.by_setting.get(CLIENT_PROTOCOL) else { return Ok(loaded) };
         let wanted = variable.value.to_uppercase();
-        let of_controller = loaded.config.controller.iter().flat_map(|it| &it.listeners);
+        let of_controller = loaded.config.controller_listeners();
         let is_met = loaded.config.listeners.iter().chain(of_controller).any(|listener| {
             (listener.protocol.has_tls() || !wanted.contains("SSL"))
                 && (listener.protocol.has_sasl() || !wanted.contains("SASL"))

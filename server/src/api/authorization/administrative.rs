@@ -1,12 +1,11 @@
 //! Which requests are administrative, and what the audit log says about them. It names settings and users, but never their values.
 
 use std::collections::BTreeSet;
-use std::rc::Rc;
 
 use millrace_formats::codec::{Frame, Message, Reader, Str, Wire};
 
 use super::audit::Quoted;
-use crate::api::{Broker, Outcome, RequestContext, ResponseFuture};
+use crate::api::{Outcome, RequestContext, ResponseFuture, Service};
 use crate::protocol::ErrorCode;
 use crate::protocol::frame::SIZE_BYTES;
 use crate::protocol::header::get_response_header;
@@ -27,7 +26,7 @@ macro_rules! administrative {
     ($($request:ident $name:ident $($validate_only:ident)? => $subjects:expr;)*) => {
         /// Logs the request when it ends, if it is administrative. `body` is its undecoded body.
         pub(in crate::api) fn audited(
-            broker: &Rc<Broker>,
+            node: &Service,
             context: &RequestContext,
             body: &Reader,
             response: ResponseFuture,
@@ -38,7 +37,7 @@ macro_rules! administrative {
                 {
                     let subjects = list($subjects);
                     $(let subjects = if $name.$validate_only { format!("only validate {subjects}") } else { subjects };)?
-                    return log_at_end::<m::$request>(broker, context, subjects, response);
+                    return log_at_end::<m::$request>(node, context, subjects, response);
                 }
             )*
             response
@@ -124,7 +123,7 @@ fn acl([permission, operation, kind, pattern]: [i8; 4], texts: [Option<&Str>; 3]
 
 /// Writes the line when it is dropped, so that a client cannot avoid it by closing its connection.
 struct Line {
-    broker: Rc<Broker>,
+    node: Service,
     context: RequestContext,
     subjects: String,
     result: Option<String>,
@@ -133,18 +132,18 @@ struct Line {
 impl Drop for Line {
     fn drop(&mut self) {
         let result = self.result.as_deref().unwrap_or("unknown");
-        let env = self.broker.client.env();
-        self.broker.audit.administration(env, &self.context, &self.subjects, result);
+        let env = self.node.client.env();
+        self.node.audit.administration(env, &self.context, &self.subjects, result);
     }
 }
 
 fn log_at_end<R: Request + 'static>(
-    broker: &Rc<Broker>,
+    node: &Service,
     context: &RequestContext,
     subjects: String,
     response: ResponseFuture,
 ) -> ResponseFuture {
-    let line = Line { broker: Rc::clone(broker), context: context.clone(), subjects, result: None };
+    let line = Line { node: node.clone(), context: context.clone(), subjects, result: None };
     Box::pin(async move {
         let mut line = line;
         let outcome = response.await;

@@ -296,7 +296,7 @@ fn audit_log_names_denials_and_changes_and_counts_a_flood() {
             bob.create_topic("a\nb").await;
             let request = m::DeleteGroupsRequest { groups_names: vec!["abandoned".into()] };
             let frame = request_frame(&request, 2, 7, None).unwrap().into_bytes();
-            drop(dispatch(&admin.broker, &admin.peer, frame.slice(SIZE_BYTES..), Nanos(0)));
+            drop(dispatch(&admin.service(), &admin.peer, frame.slice(SIZE_BYTES..), Nanos(0)));
             assert_eq!(admin.broker.metrics.counters().denials(), 51);
             admin.sleep_ms(11_000).await;
         });

@@ -6,8 +6,8 @@ use millrace_metadata::controller::cluster_calls::{BrokerHeartbeat, JoinBroker};
 use millrace_metadata::controller::{ControllerCall, ControllerError};
 use millrace_metadata::record::{Endpoint, FeatureRange};
 
-use super::{controller, controller_for_nodes};
-use crate::api::{Broker, RequestContext};
+use super::controller_for_nodes;
+use crate::api::{ControllerContext, RequestContext};
 use crate::cluster::log_reports::from_wire;
 use crate::error_mapping::ToErrorCode;
 use crate::protocol::ErrorCode;
@@ -18,14 +18,14 @@ use crate::protocol::messages::{
 
 /// Calls the active controller for a broker. The response has no room for the cause of an error, so it is logged.
 pub(super) async fn call_for_broker<T, C>(
-    broker: &Broker,
+    node: &ControllerContext,
     context: &RequestContext,
     call: C,
 ) -> Result<T, ErrorCode>
 where
     C: TypedCall<ControllerCall, Reply = Result<T, ControllerError>>,
 {
-    let reply = controller_for_nodes(broker, context)?.call(call).await;
+    let reply = controller_for_nodes(node, context)?.call(call).await;
     reply.map_err(|_| ErrorCode::NotController)?.map_err(|error| {
         let api = context.header.api;
         tracing::warn!(%api, %error, requested_by = %context, "the request of a broker is rejected");
@@ -33,38 +33,38 @@ where
     })
 }
 
-pub(super) async fn register(
-    broker: &Broker,
+pub(in crate::api) async fn register(
+    node: &ControllerContext,
     context: &RequestContext,
     request: BrokerRegistrationRequest,
 ) -> BrokerRegistrationResponse {
-    match join(broker, context, request).await {
+    match join(node, context, request).await {
         Ok(broker_epoch) => BrokerRegistrationResponse { broker_epoch, ..Default::default() },
         Err(error) => BrokerRegistrationResponse { error_code: error.code(), ..Default::default() },
     }
 }
 
 async fn join(
-    broker: &Broker,
+    node: &ControllerContext,
     context: &RequestContext,
     request: BrokerRegistrationRequest,
 ) -> Result<i64, ErrorCode> {
-    let controller = controller_for_nodes(broker, context)?;
+    let controller = controller_for_nodes(node, context)?;
     if !controller.quorum.status().is_active {
         return Err(ErrorCode::NotController);
     }
-    if !broker.is_of_cluster(&request.cluster_id) {
+    if !node.is_of_cluster(&request.cluster_id) {
         return Err(ErrorCode::InconsistentClusterId);
     }
     let id = request.broker_id;
-    let predecessor = broker.image().cluster.broker(id).and_then(|old| {
+    let predecessor = node.image().cluster.broker(id).and_then(|old| {
         let shares_dir = old.log_dirs.iter().any(|dir| request.log_dirs.contains(dir));
         (shares_dir && old.incarnation_id != request.incarnation_id).then_some(old.epoch)
     });
     if let Some(epoch) = predecessor {
         controller.fencing.on_successor(id, epoch).await;
         // The sender may have died while it waited, and must not displace a later process.
-        let is_overtaken = broker
+        let is_overtaken = node
             .image()
             .cluster
             .broker(id)
@@ -80,7 +80,7 @@ async fn join(
         is_migrating_zk_broker: request.is_migrating_zk_broker,
         registration: registration(request),
     };
-    let epoch = call_for_broker(broker, context, Box::new(call)).await?;
+    let epoch = call_for_broker(node, context, Box::new(call)).await?;
     controller.fencing.on_heartbeat(id, epoch, context.peer.address);
     Ok(epoch)
 }
@@ -108,8 +108,8 @@ fn registration(request: BrokerRegistrationRequest) -> BrokerRegistration {
     }
 }
 
-pub(super) async fn heartbeat(
-    broker: &Broker,
+pub(in crate::api) async fn heartbeat(
+    node: &ControllerContext,
     context: &RequestContext,
     request: BrokerHeartbeatRequest,
 ) -> BrokerHeartbeatResponse {
@@ -127,9 +127,9 @@ pub(super) async fn heartbeat(
         disk_stall_ms: request.disk_stall_ms.try_into().ok(),
         has_recorded_epoch: request.has_recorded_epoch,
     };
-    match call_for_broker(broker, context, call).await {
+    match call_for_broker(node, context, call).await {
         Ok(reply) => {
-            controller(broker).fencing.on_heartbeat(broker_id, broker_epoch, context.peer.address);
+            node.controller.fencing.on_heartbeat(broker_id, broker_epoch, context.peer.address);
             let saturate = |ms| i32::try_from(ms).unwrap_or(i32::MAX);
             BrokerHeartbeatResponse {
                 short_session_ms: reply.short_session_ms.map_or(0, saturate),
@@ -145,14 +145,14 @@ pub(super) async fn heartbeat(
     }
 }
 
-pub(super) async fn allocate_producer_ids(
-    broker: &Broker,
+pub(in crate::api) async fn allocate_producer_ids(
+    node: &ControllerContext,
     context: &RequestContext,
     request: AllocateProducerIdsRequest,
 ) -> AllocateProducerIdsResponse {
     let call =
         AllocateProducerIds { broker_id: request.broker_id, broker_epoch: request.broker_epoch };
-    match call_for_broker(broker, context, call).await {
+    match call_for_broker(node, context, call).await {
         Ok(block) => AllocateProducerIdsResponse {
             producer_id_start: block.first,
             producer_id_len: block.len,

@@ -10,7 +10,7 @@ use millrace_formats::codec::Reader;
 
 use super::{controller_for_nodes, start};
 use crate::api::forwarding::FORWARDED;
-use crate::api::{Broker, Outcome, Peer, Principal, RequestContext, RequestError};
+use crate::api::{ControllerContext, Outcome, Peer, Principal, RequestContext, RequestError};
 use crate::cluster::forwarding::ForwardedClient;
 use crate::protocol::frame::SIZE_BYTES;
 use crate::protocol::messages::{EnvelopeRequest, EnvelopeResponse};
@@ -20,23 +20,23 @@ use crate::protocol::{ApiKey, ErrorCode, HeaderError, RequestHeader};
 const FORWARDED_BY_KAFKA: [ApiKey; 3] =
     [ApiKey::CreateDelegationToken, ApiKey::RenewDelegationToken, ApiKey::ExpireDelegationToken];
 
-pub(super) async fn handle(
-    broker: &Rc<Broker>,
+pub(in crate::api) async fn handle(
+    node: &Rc<ControllerContext>,
     context: &RequestContext,
     request: EnvelopeRequest,
 ) -> EnvelopeResponse {
-    match process(broker, context, request).await {
+    match process(node, context, request).await {
         Ok(data) => EnvelopeResponse { response_data: Some(data), error_code: 0 },
         Err(error) => EnvelopeResponse { response_data: None, error_code: error.code() },
     }
 }
 
 async fn process(
-    broker: &Rc<Broker>,
+    node: &Rc<ControllerContext>,
     outer: &RequestContext,
     envelope: EnvelopeRequest,
 ) -> Result<Bytes, ErrorCode> {
-    let controller = controller_for_nodes(broker, outer)?;
+    let controller = controller_for_nodes(node, outer)?;
     let ForwardedClient { user, address } = ForwardedClient::of(&envelope)?;
     let mut reader = Reader::new(envelope.request_data);
     let header = RequestHeader::get(&mut reader).map_err(|error| match error {
@@ -50,14 +50,14 @@ async fn process(
     if !controller.quorum.status().is_active {
         return Err(ErrorCode::NotController);
     }
-    broker.metrics.count_request(header.api, broker.client.stats());
+    node.metrics.count_request(header.api, node.client.stats());
     let address = address.map(|ip| SocketAddr::new(ip, 0));
     // A quota pauses this peer, and not the connection that all clients of the broker share.
     let mut peer =
         Peer::new(address, Rc::clone(&outer.peer.listener), Some(Principal { name: user }));
     peer.is_forwarded = true;
     let context = RequestContext { header, peer: Rc::new(peer) };
-    let response = start(Rc::clone(broker), context, reader);
+    let response = start(Rc::clone(node), context, reader);
     match response.map_err(|_| ErrorCode::InvalidRequest)?.await {
         Outcome::Response(frame) => Ok(frame.into_bytes().slice(SIZE_BYTES..)),
         Outcome::Close(RequestError::NotController) => Err(ErrorCode::NotController),

@@ -11,7 +11,7 @@ use millrace_metadata::controller::cluster_calls::{
 use millrace_metadata::topics::PartitionImage;
 
 use super::brokers::call_for_broker;
-use crate::api::{Broker, RequestContext};
+use crate::api::{ControllerContext, RequestContext};
 use crate::error_mapping::ToErrorCode;
 use crate::protocol::messages::alter_partition::{
     AlterPartitionRequestPartition, AlterPartitionResponsePartition, AlterPartitionResponseTopic,
@@ -25,8 +25,8 @@ use crate::protocol::messages::{
     AssignReplicasToDirsResponse,
 };
 
-pub(super) async fn alter(
-    broker: &Broker,
+pub(in crate::api) async fn alter(
+    node: &ControllerContext,
     context: &RequestContext,
     request: AlterPartitionRequest,
 ) -> AlterPartitionResponse {
@@ -35,7 +35,7 @@ pub(super) async fn alter(
         topic.partitions.iter().map(|partition| isr_change(topic.topic_id, partition))
     });
     let call = AlterPartitions { broker_id, broker_epoch, partitions: changes.collect() };
-    let mut results = match call_for_broker(broker, context, call).await {
+    let mut results = match call_for_broker(node, context, call).await {
         Ok(results) => results.into_iter(),
         Err(error) => {
             return AlterPartitionResponse { error_code: error.code(), ..Default::default() };
@@ -83,8 +83,8 @@ fn altered(
     }
 }
 
-pub(super) async fn assign_to_dirs(
-    broker: &Broker,
+pub(in crate::api) async fn assign_to_dirs(
+    node: &ControllerContext,
     context: &RequestContext,
     request: AssignReplicasToDirsRequest,
 ) -> AssignReplicasToDirsResponse {
@@ -102,7 +102,7 @@ pub(super) async fn assign_to_dirs(
         }
     }
     let call = AssignReplicasToDirs { broker_id, broker_epoch, replicas };
-    let mut results = match call_for_broker(broker, context, call).await {
+    let mut results = match call_for_broker(node, context, call).await {
         Ok(results) => results.into_iter(),
         Err(error) => {
             return AssignReplicasToDirsResponse { error_code: error.code(), ..Default::default() };

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use super::{controller, controller_for_nodes};
+use super::controller_for_nodes;
 use crate::api::api_error::ApiError;
 use crate::api::authorization::{Operation, Resource};
 use crate::api::describe_cluster::{CONTROLLERS, check_endpoint_type, error_response};
 use crate::api::forwarding::Forwarded;
-use crate::api::{Broker, RequestContext};
+use crate::api::{ControllerContext, RequestContext};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::describe_cluster::DescribeClusterResponseBroker;
 use crate::protocol::messages::{
@@ -18,91 +18,76 @@ use crate::protocol::messages::{
     VoteResponse,
 };
 
-pub(super) async fn fetch(
-    broker: &Broker,
+pub(in crate::api) async fn fetch(
+    node: &ControllerContext,
     context: &RequestContext,
     request: FetchRequest,
 ) -> FetchResponse {
-    match controller_for_nodes(broker, context) {
+    match controller_for_nodes(node, context) {
         Ok(controller) => controller.quorum.fetch(request, &context.peer.listener).await,
         Err(error) => FetchResponse { error_code: error.code(), ..Default::default() },
     }
 }
 
-pub(super) async fn fetch_snapshot(
-    broker: &Broker,
+pub(in crate::api) async fn fetch_snapshot(
+    node: &ControllerContext,
     context: &RequestContext,
     request: FetchSnapshotRequest,
 ) -> FetchSnapshotResponse {
-    match controller_for_nodes(broker, context) {
+    match controller_for_nodes(node, context) {
         Ok(controller) => controller.quorum.fetch_snapshot(&request, &context.peer.listener),
         Err(error) => FetchSnapshotResponse { error_code: error.code(), ..Default::default() },
     }
 }
 
-pub(super) async fn vote(
-    broker: &Broker,
-    context: &RequestContext,
-    request: VoteRequest,
-) -> VoteResponse {
-    match controller_for_nodes(broker, context) {
-        Ok(controller) => controller.quorum.vote(request).await,
-        Err(error) => VoteResponse { error_code: error.code(), ..Default::default() },
-    }
+/// Defines handlers that pass their request to the quorum's method of the same name.
+macro_rules! election_handlers {
+    ($($name:ident $request:ident $response:ident;)*) => {$(
+        pub(in crate::api) async fn $name(node: &ControllerContext, context: &RequestContext, request: $request) -> $response {
+            match controller_for_nodes(node, context) {
+                Ok(controller) => controller.quorum.$name(request).await,
+                Err(error) => $response { error_code: error.code(), ..Default::default() },
+            }
+        }
+    )*};
 }
 
-pub(super) async fn begin_epoch(
-    broker: &Broker,
-    context: &RequestContext,
-    request: BeginQuorumEpochRequest,
-) -> BeginQuorumEpochResponse {
-    match controller_for_nodes(broker, context) {
-        Ok(controller) => controller.quorum.begin_epoch(request).await,
-        Err(error) => BeginQuorumEpochResponse { error_code: error.code(), ..Default::default() },
-    }
+election_handlers! {
+    vote VoteRequest VoteResponse;
+    begin_epoch BeginQuorumEpochRequest BeginQuorumEpochResponse;
+    end_epoch EndQuorumEpochRequest EndQuorumEpochResponse;
 }
 
-pub(super) async fn end_epoch(
-    broker: &Broker,
-    context: &RequestContext,
-    request: EndQuorumEpochRequest,
-) -> EndQuorumEpochResponse {
-    match controller_for_nodes(broker, context) {
-        Ok(controller) => controller.quorum.end_epoch(request).await,
-        Err(error) => EndQuorumEpochResponse { error_code: error.code(), ..Default::default() },
-    }
-}
-
-pub(super) async fn exchange(
-    broker: &Broker,
+pub(in crate::api) async fn exchange(
+    node: &ControllerContext,
     context: &RequestContext,
     request: MillraceQuorumRequest,
 ) -> MillraceQuorumResponse {
-    match controller_for_nodes(broker, context) {
+    match controller_for_nodes(node, context) {
         Ok(controller) => controller.quorum.exchange(request).await,
         Err(_) => MillraceQuorumResponse::default(),
     }
 }
 
-pub(super) async fn describe(
-    broker: &Broker,
+pub(in crate::api) async fn describe(
+    node: &ControllerContext,
     context: &RequestContext,
     request: DescribeQuorumRequest,
 ) -> DescribeQuorumResponse {
-    match broker.authorize(context, Operation::Describe, Resource::Cluster) {
-        Ok(()) => controller(broker).quorum.describe(&request),
+    match node.authorize(context, Operation::Describe, Resource::Cluster) {
+        Ok(()) => node.controller.quorum.describe(&request),
         Err(error) => request.failed(context.version(), error.into()),
     }
 }
 
 /// DescribeCluster: the registered controllers, the voters and this node. Kafka requires `ALTER`. `CLUSTER_ACTION` is enough
 /// too, because a new broker asks for the cluster id, and may read all metadata anyway.
-pub(super) async fn describe_controllers(
-    broker: &Broker,
+pub(in crate::api) async fn describe_controllers(
+    node: &ControllerContext,
     context: &RequestContext,
     request: DescribeClusterRequest,
 ) -> DescribeClusterResponse {
-    if let Err(error) = broker.authorize_either(
+    if let Err(error) = node.authorize_either(
         context,
         Operation::ClusterAction,
         Operation::Alter,
@@ -113,7 +98,7 @@ pub(super) async fn describe_controllers(
     if let Some(response) = check_endpoint_type(&request, CONTROLLERS) {
         return response;
     }
-    let (status, image) = (controller(broker).quorum.status(), broker.image());
+    let (status, image) = (node.controller.quorum.status(), node.image());
     let Some(cluster_id) = status.cluster_id else {
         let message = "This controller does not belong to a cluster yet.";
         return error_response(ApiError::with_message(ErrorCode::NotController, message));
@@ -123,19 +108,14 @@ pub(super) async fn describe_controllers(
         let endpoint = voter.endpoints.iter().find(|endpoint| endpoint.name == *listener)?;
         Some((voter.key.id, (endpoint.host.as_str().into(), endpoint.port)))
     });
-    let registered = image.cluster.controllers.values().filter_map(|node| {
-        let endpoint = node.end_points.iter().find(|endpoint| endpoint.name == *listener)?;
-        Some((node.controller_id, (endpoint.host.clone(), endpoint.port)))
+    let registered = image.cluster.controllers.values().filter_map(|other| {
+        let endpoint = other.end_points.iter().find(|endpoint| endpoint.name == *listener)?;
+        Some((other.controller_id, (endpoint.host.clone(), endpoint.port)))
     });
-    let own = broker
-        .config
-        .controller
-        .iter()
-        .flat_map(|own| &own.listeners)
-        .filter(|it| it.name == listener);
+    let own = node.config.controller_listeners().iter().filter(|it| it.name == listener);
     let own = own
         .filter_map(|it| it.advertised.as_ref())
-        .map(|at| (broker.node_id(), (at.host.as_str().into(), at.port)));
+        .map(|at| (node.node_id(), (at.host.as_str().into(), at.port)));
     let nodes: BTreeMap<_, _> = registered.chain(voters).chain(own).collect();
     DescribeClusterResponse {
         endpoint_type: CONTROLLERS,
@@ -152,7 +132,7 @@ pub(super) async fn describe_controllers(
             })
             .collect(),
         cluster_authorized_operations: if request.include_cluster_authorized_operations {
-            broker.cluster_authorized_operations(context)
+            node.cluster_authorized_operations(context)
         } else {
             i32::MIN
         },

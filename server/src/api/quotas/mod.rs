@@ -17,7 +17,7 @@ use precedence::{Owner, QuotaIndex, entity_name};
 pub use rate::Rate;
 pub(super) use request_time::RequestTimer;
 
-use super::{Broker, RequestContext};
+use super::{NodeContext, RequestContext};
 
 /// The longest pause. A paused connection does not notice that its client has left.
 const THROTTLE_MS_MAX: u64 = 600_000;
@@ -80,7 +80,7 @@ impl Throttle {
     }
 }
 
-impl Broker {
+impl NodeContext {
     /// The quota that applies to a request.
     #[inline]
     pub(super) fn quota(&self, context: &RequestContext, kind: QuotaKind) -> Option<Rate> {

@@ -7,12 +7,12 @@ use millrace_metadata::controller::topic_name::is_internal;
 use millrace_metadata::quota_kind::QuotaKind;
 
 use super::Rate;
-use crate::api::{Broker, RequestContext};
+use crate::api::{NodeContext, RequestContext};
 use crate::protocol::{ApiKey, ErrorCode};
 
 /// The partitions that one request creates or deletes.
 pub(in crate::api) struct Mutations<'a> {
-    broker: &'a Broker,
+    node: &'a NodeContext,
     context: &'a RequestContext,
     rate: Option<Rate>,
     /// Whether the client understands `THROTTLING_QUOTA_EXCEEDED`. Others are only paused.
@@ -26,7 +26,7 @@ pub(in crate::api) struct Mutations<'a> {
 impl<'a> Mutations<'a> {
     /// A request that only validates is not limited.
     pub(in crate::api) fn new(
-        broker: &'a Broker,
+        node: &'a NodeContext,
         context: &'a RequestContext,
         validate_only: bool,
     ) -> Self {
@@ -37,9 +37,9 @@ impl<'a> Mutations<'a> {
             _ => true,
         };
         Self {
-            broker,
+            node,
             context,
-            rate: broker.quota(context, QuotaKind::Mutation).filter(|_| !validate_only),
+            rate: node.quota(context, QuotaKind::Mutation).filter(|_| !validate_only),
             is_strict,
             admitted: BTreeMap::new(),
             admitted_partitions: 0.0,
@@ -52,7 +52,7 @@ impl<'a> Mutations<'a> {
         let (Some(rate), Ok(partitions @ 1..)) = (self.rate, u32::try_from(partitions)) else {
             return Ok(());
         };
-        if self.is_strict && rate.excess_ms(&self.broker.client, self.admitted_partitions) > 0 {
+        if self.is_strict && rate.excess_ms(&self.node.client, self.admitted_partitions) > 0 {
             self.has_rejected = true;
             return Err(ErrorCode::ThrottlingQuotaExceeded);
         }
@@ -65,7 +65,7 @@ impl<'a> Mutations<'a> {
     pub(in crate::api) fn admit_creation(&mut self, topic: &NewTopic) -> Result<(), ErrorCode> {
         let partitions = match (topic.assignments.len(), topic.partitions) {
             _ if is_internal(&topic.name) || self.partitions_of(&topic.name).is_some() => 0,
-            (0, -1) => i64::from(self.broker.config.topics.partitions),
+            (0, -1) => i64::from(self.node.config.topics.partitions),
             (0, count) => i64::from(count),
             (count, _) => i64::try_from(count).unwrap_or(i64::MAX),
         };
@@ -77,7 +77,7 @@ impl<'a> Mutations<'a> {
         &mut self,
         topic: &TopicNameOrId,
     ) -> Result<(), ErrorCode> {
-        let image = self.broker.image();
+        let image = self.node.image();
         let by_id = || image.topics.by_id(topic.topic_id).map(|topic| &*topic.name);
         let Some(name) = topic.name.as_deref().or_else(by_id) else { return Ok(()) };
         self.admit(name, self.partitions_of(name).unwrap_or(0))
@@ -85,7 +85,7 @@ impl<'a> Mutations<'a> {
 
     /// The number of partitions of a topic, if it exists.
     pub(in crate::api) fn partitions_of(&self, topic: &str) -> Option<i64> {
-        self.broker.image().topics.by_name(topic)?.partitions.len().try_into().ok()
+        self.node.image().topics.by_name(topic)?.partitions.len().try_into().ok()
     }
 
     /// Counts the admitted topics that the controller has changed, and throttles the client.
@@ -93,9 +93,9 @@ impl<'a> Mutations<'a> {
         let Some(rate) = self.rate else { return };
         let partitions: f64 =
             changed.filter_map(|topic| self.admitted.get(topic)).copied().map(f64::from).sum();
-        let excess_ms = rate.record(&self.broker.client, partitions);
+        let excess_ms = rate.record(&self.node.client, partitions);
         if self.has_rejected || !self.is_strict {
-            self.broker.throttle(self.context, rate.kind, excess_ms);
+            self.node.throttle(self.context, rate.kind, excess_ms);
         }
     }
 }

@@ -18,8 +18,8 @@ pub(crate) use self::login::authenticate;
 pub(crate) use self::plain::{admit_plain, charge_plain};
 use super::authorization::{Operation, Resource};
 use super::{
-    Broker, Outcome, Peer, Principal, RequestContext, RequestError, ResponseFuture, decode_body,
-    dispatch, respond,
+    Broker, Outcome, Peer, Principal, RequestContext, RequestError, ResponseFuture, Service,
+    decode_body, dispatch, respond,
 };
 use crate::memory_budget::Reservation;
 use crate::protocol::frame::SIZE_BYTES;
@@ -111,7 +111,8 @@ pub(crate) async fn process(
     frame: Bytes,
 ) -> Result<Processed, RequestError> {
     let env = broker.client.env();
-    let (mut parts, memory) = match dispatch(broker, peer, frame, env.now())?.await {
+    let service = Service::Broker(Rc::clone(broker));
+    let (mut parts, memory) = match dispatch(&service, peer, frame, env.now())?.await {
         Outcome::Response(frame) | Outcome::Produced(frame, _) => (frame.parts, None),
         Outcome::Fetched(frame, _, memory) | Outcome::Acquired(frame, memory) => {
             (frame.parts, Some(memory))
@@ -132,8 +133,7 @@ fn pause_ms(env: &Env, peer: &Peer) -> u64 {
 /// Whether this client knows of MillraceConsole and may send it. The permission is checked for each request.
 pub(super) fn is_offered(broker: &Broker, context: &RequestContext) -> bool {
     let cluster = broker.config.cluster.as_ref();
-    broker.controller.is_none()
-        && context.client_id() == RELAY_CLIENT_ID
+    context.client_id() == RELAY_CLIENT_ID
         && cluster.is_some_and(|it| it.inter_broker_listener == *context.peer.listener)
 }
 

@@ -5,21 +5,21 @@
 
 use std::rc::Rc;
 
-use super::super::{Broker, Outcome, Peer, ResponseFuture, encode_response};
+use super::super::{Outcome, Peer, ResponseFuture, Service, encode_response};
 use crate::metrics::Metrics;
 use crate::protocol::messages::{self, Request};
 use crate::protocol::{ErrorCode, RequestHeader};
 
 /// The connection closes after the response.
 pub(in crate::api) fn interrupt(
-    broker: Rc<Broker>,
+    node: Service,
     peer: Rc<Peer>,
     header: RequestHeader,
 ) -> ResponseFuture {
     Box::pin(async move {
         let cause = format!("unexpected {} request instead of SaslAuthenticate", header.api);
-        super::fail(&broker, &peer, cause).await;
-        illegal_state(&broker.metrics, &header)
+        super::fail(&node, &peer, cause).await;
+        illegal_state(&node.metrics, &header)
     })
 }
 

@@ -19,7 +19,7 @@ use millrace_metadata::MetadataImage;
 pub(crate) use self::early_logins::learn_own_password;
 pub(super) use self::interruption::interrupt;
 use super::stage::Stage;
-use super::{Broker, Outcome, Peer, Principal, RequestError, ResponseFuture};
+use super::{NodeContext, Outcome, Peer, Principal, RequestError, ResponseFuture, Service};
 use crate::limits::{HANDSHAKE_MEMORY_BYTES, REAUTHENTICATION_INTERVAL_MS_MIN, TOKEN_FRAME_BYTES};
 use crate::memory_budget::MemoryBudget;
 use crate::metrics::AuthenticationResult;
@@ -153,31 +153,31 @@ impl Peer {
 }
 
 /// Checks that a request may start: the stage of the connection allows it, and the session has not expired.
-pub(super) fn admit(broker: &Broker, peer: &Peer, api: ApiKey) -> Result<(), RequestError> {
+pub(super) fn admit(node: &NodeContext, peer: &Peer, api: ApiKey) -> Result<(), RequestError> {
     if !peer.stage.get().allows(api) {
         return Err(RequestError::Unauthenticated(api));
     }
     if !peer.is_authenticated() {
         return Ok(());
     }
-    early_logins::admit(broker, peer, api)?;
+    early_logins::admit(node, peer, api)?;
     let Some(expires) = peer.sasl.expires.get() else { return Ok(()) };
-    let now = broker.client.env().now();
+    let now = node.client.env().now();
     if now < expires || (api == ApiKey::SaslHandshake && peer.sasl.may_renew(now)) {
         return Ok(());
     }
-    broker.metrics.count_authentication(AuthenticationResult::Expired);
+    node.metrics.count_authentication(AuthenticationResult::Expired);
     Err(RequestError::SessionExpired(peer.principal().to_string()))
 }
 
 /// Begins an exchange. Returns whether the listener has the mechanism.
-pub(super) fn begin(broker: &Broker, peer: &Peer, name: &str, stage: Stage) -> bool {
-    let mut mechanisms = broker.sasl.mechanisms(peer);
+pub(super) fn begin(node: &NodeContext, peer: &Peer, name: &str, stage: Stage) -> bool {
+    let mut mechanisms = node.sasl.mechanisms(peer);
     let Some((config, verifier)) = mechanisms.find(|(it, _)| it.mechanism.name() == name) else {
         return false;
     };
     if peer.is_authenticated() {
-        peer.sasl.renewed.set(Some(broker.client.env().now()));
+        peer.sasl.renewed.set(Some(node.client.env().now()));
     } else {
         peer.sasl.mechanism.set(Some(config.mechanism));
     }
@@ -192,9 +192,9 @@ pub(super) fn begin(broker: &Broker, peer: &Peer, name: &str, stage: Stage) -> b
 }
 
 /// Waits for `connection.failed.authentication.delay.ms`. The connection closes after the response.
-pub(super) async fn fail(broker: &Broker, peer: &Peer, cause: String) {
-    let env = broker.client.env();
-    env.sleep_until(env.now().plus_ms(broker.config.sasl.failure_delay_ms)).await;
+pub(super) async fn fail(node: &NodeContext, peer: &Peer, cause: String) {
+    let env = node.client.env();
+    env.sleep_until(env.now().plus_ms(node.config.sasl.failure_delay_ms)).await;
     peer.sasl.failure.replace(cause);
     peer.stage.set(Stage::Failed);
 }
@@ -207,14 +207,18 @@ pub(super) struct Answer {
 }
 
 /// Processes a token of the client. The error is the message for the client.
-pub(super) async fn answer(broker: &Broker, peer: &Peer, token: &[u8]) -> Result<Answer, String> {
+pub(super) async fn answer(
+    node: &NodeContext,
+    peer: &Peer,
+    token: &[u8],
+) -> Result<Answer, String> {
     let exchange = peer.sasl.exchange.take().expect("the stages of tokens have an exchange");
     let mechanism = exchange.mechanism;
-    let Failure { message, cause } = match step(broker, peer, exchange, token) {
+    let Failure { message, cause } = match step(node, peer, exchange, token) {
         Ok(answer) => return Ok(answer),
         Err(failure) => failure,
     };
-    fail(broker, peer, format!("{mechanism}: {cause}")).await;
+    fail(node, peer, format!("{mechanism}: {cause}")).await;
     let again = if peer.principal.get().is_some() { "re-" } else { "" };
     Err(message.unwrap_or_else(|| {
         format!(
@@ -224,7 +228,7 @@ pub(super) async fn answer(broker: &Broker, peer: &Peer, token: &[u8]) -> Result
 }
 
 fn step(
-    broker: &Broker,
+    node: &NodeContext,
     peer: &Peer,
     mut exchange: Exchange,
     token: &[u8],
@@ -236,9 +240,9 @@ fn step(
         )));
     }
     let is_early = matches!(exchange.mechanism, Mechanism::Scram(_))
-        && !early_logins::knows_current_users(broker);
-    let early_users = broker.sasl.early_users.borrow().clone().filter(|_| is_early);
-    let (env, image) = (broker.client.env(), early_users.unwrap_or_else(|| broker.image()));
+        && !node.metadata_owner.knows_current_users();
+    let early_users = node.sasl.early_users.borrow().clone().filter(|_| is_early);
+    let (env, image) = (node.client.env(), early_users.unwrap_or_else(|| node.image()));
     let context = ServerContext { credentials: &image.access.credentials, now_ms: env.wall_ms() };
     let (token, user, expires_ms) = match exchange.steps.step(token, &context)? {
         Step::Done { token, user, expires_ms } => (token, user, expires_ms),
@@ -260,7 +264,7 @@ fn step(
             )));
         }
     };
-    let used = broker.sasl.mechanisms(peer).find(|(it, _)| it.mechanism == exchange.mechanism);
+    let used = node.sasl.mechanisms(peer).find(|(it, _)| it.mechanism == exchange.mechanism);
     if let Some((MechanismConfig { users: Users::Plain(users), .. }, _)) = used
         && let Some(forms) = users.name_forms(peer.principal().name.as_str())
     {
@@ -271,16 +275,16 @@ fn step(
     let lifetime_ms = left_ms.into_iter().chain(exchange.lifetime_ms_max).min();
     peer.sasl.expires.set(lifetime_ms.map(|ms| env.now().plus_ms(ms)));
     peer.stage.set(Stage::Authenticated);
-    broker.metrics.count_authentication(result);
+    node.metrics.count_authentication(result);
     let (client, mechanism) = (peer.address, exchange.mechanism);
     tracing::debug!(?client, principal = %peer.principal(), %mechanism, "client authenticated");
     Ok(Answer { token: token.into(), lifetime_ms })
 }
 
 /// Answers a token without a request around it. Such clients learn of a failure only by the end of the connection.
-pub(super) fn answer_raw(broker: Rc<Broker>, peer: Rc<Peer>, token: Bytes) -> ResponseFuture {
+pub(super) fn answer_raw(node: Service, peer: Rc<Peer>, token: Bytes) -> ResponseFuture {
     Box::pin(async move {
-        match answer(&broker, &peer, &token).await {
+        match answer(&node, &peer, &token).await {
             Ok(answer) => Outcome::Response(super::sized_frame(answer.token)),
             Err(_) => Outcome::NoResponse,
         }

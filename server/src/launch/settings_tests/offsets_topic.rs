@@ -1,7 +1,6 @@
 //! Groups while the partitions and the settings of `__consumer_offsets` change.
 
 use std::path::Path;
-use std::rc::Rc;
 
 use millrace_base::limits::BATCH_BYTES_MAX;
 use millrace_engine::partition::append::produce_rules;
@@ -12,7 +11,6 @@ use millrace_metadata::topic_config::TopicConfig;
 
 use super::{Client, run};
 use crate::cluster::controller_channel::ControllerChannel;
-use crate::cluster::forwarding::Controllers;
 use crate::cluster::test_node::{leader_of, start_node};
 use crate::protocol::frame::{SIZE_BYTES, response_frame};
 use crate::protocol::messages as m;
@@ -81,7 +79,7 @@ fn a_cluster_refuses_to_grow_the_topic_and_forwards_the_others() {
         let env = client.broker.client.env().clone();
         let controller = start_node(&env, grow_any_topic).await;
         let channel = ControllerChannel::new(&env, vec![controller], "1".into(), 1_000);
-        Rc::get_mut(&mut client.broker).unwrap().controllers = Some(Controllers::new(channel, 1));
+        client.forward_to(channel);
         let refused = ("__consumer_offsets", ErrorCode::InvalidPartitions.code());
         for expected in [&[refused][..], &[("orders", 0), refused]] {
             let topics = expected.iter().map(|&(name, _)| {

@@ -207,7 +207,7 @@ fn no_other_request_starts_before_the_authentication() {
                 let version = api.spec().max;
                 RequestHeader { api, version, correlation_id: 0, client_id: None }.put(&mut writer);
                 let frame = writer.finish().unwrap().into_bytes();
-                let result = dispatch(&anonymous.broker, &anonymous.peer, frame, Nanos(0));
+                let result = dispatch(&anonymous.service(), &anonymous.peer, frame, Nanos(0));
                 result.err() != Some(RequestError::Unauthenticated(api))
             };
             ApiKey::ALL.iter().copied().filter(is_allowed).collect()
@@ -366,8 +366,7 @@ fn paused_connection_starts_no_request_and_is_not_idle() {
         let mut wire = client.connect().await;
         let peer = Rc::new(Peer::new(None, "PLAINTEXT".into(), Some(Principal::ANONYMOUS)));
         let (budget, stream) = (MemoryBudget::new(1 << 20), listener.accept().await.unwrap());
-        let connection =
-            Connection::new(Rc::clone(&client.broker), stream, Rc::clone(&peer), &budget);
+        let connection = Connection::new(client.service(), stream, Rc::clone(&peer), &budget);
         env.spawn(async move { drop(connection.run(budget.reservation()).await) });
         assert!(wire.is_served().await);
         let start = client.now();

@@ -37,7 +37,7 @@ fn stores(prefix: &str, authority: &Authority, own: &Issued) -> String {
 
 impl Client {
     async fn listen_with_tls(&self) {
-        certificates::open(&self.broker).await.unwrap();
+        certificates::open(&self.service()).await.unwrap();
         self.listen().await;
     }
 

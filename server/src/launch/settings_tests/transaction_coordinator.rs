@@ -7,7 +7,6 @@ use millrace_formats::codec::{Message, Str};
 
 use super::{Client, GROUP, TOPIC, code, with_broker};
 use crate::cluster::controller_channel::ControllerChannel;
-use crate::cluster::forwarding::Controllers;
 use crate::cluster::test_node::{leader_of, start_node};
 use crate::protocol::frame::response_frame;
 use crate::protocol::messages as m;
@@ -104,7 +103,7 @@ fn cluster_asks_for_the_configured_replicas() {
             response_frame(header, &m::CreateTopicsResponse::default()).ok()
         });
         let channel = ControllerChannel::new(&env, vec![controller.await], "1".into(), 1_000);
-        Rc::get_mut(&mut client.broker).unwrap().controllers = Some(Controllers::new(channel, 1));
+        client.forward_to(channel);
         let find = m::FindCoordinatorRequest { key_type: 1, key: ID, ..Default::default() };
         let error = code(client.send_version(&find, 3).await.error_code);
         assert_eq!((error, asked.get()), (ErrorCode::CoordinatorNotAvailable, 5));

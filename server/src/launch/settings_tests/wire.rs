@@ -31,7 +31,7 @@ impl Client {
         let limits = Arc::new(ConnectionLimits::resolve(&config.network));
         let request_memory = MemoryBudget::new(1 << 20);
         let acceptor = Rc::new(Acceptor {
-            broker: Rc::clone(&self.broker),
+            node: self.service(),
             request_memory: request_memory.clone(),
             quotas: Arc::new(ConnectionQuotas::new(u32::MAX)),
             limits: RefCell::new((Arc::clone(&config), limits)),

@@ -42,14 +42,16 @@ impl Acceptor {
         state: Established,
     ) {
         let Established { peer, permit, received } = state;
-        let env = self.broker.client.env();
+        let broker =
+            self.node.broker().expect("only the Fetch handler of a broker moves connections");
+        let env = broker.client.env();
         let (socket, tls) = match parts.and_then(|(stream, tls)| Ok((env.detach(stream)?, tls))) {
             Ok(detached) => detached,
             Err(error) => return self.record_end(&peer, &CloseReason::Io(error)),
         };
-        self.broker.metrics.connection_closed();
+        broker.metrics.connection_closed();
         let identity = peer.identity();
-        tell_shard(&self.broker, to, move |broker| {
+        tell_shard(broker, to, move |broker| {
             let env = broker.client.env();
             let stream = env.attach(socket);
             let acceptor = broker.acceptor.get().and_then(Weak::upgrade);

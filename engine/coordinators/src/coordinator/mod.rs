@@ -4,6 +4,7 @@
 //! records, replays them when the partition is opened, and releases replies when the records are committed.
 
 pub mod budget;
+pub mod deadlines;
 mod encoding;
 mod markers;
 mod runtime;

@@ -10,7 +10,6 @@ mod dead_letters;
 pub(super) mod delivery;
 mod departures;
 mod downloads;
-mod expiring;
 mod gate;
 #[cfg(test)]
 mod group_tests;

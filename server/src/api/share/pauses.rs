@@ -8,10 +8,10 @@ use std::future::ready;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use millrace_coordinators::coordinator::deadlines::Deadlines;
 use millrace_formats::types::Nanos;
 use millrace_io::join_all::join_all;
 
-use super::expiring::Expiring;
 use super::sessions::SessionKey;
 use crate::api::Broker;
 use crate::api::other_shards::{on_shard, tell_shard};
@@ -30,33 +30,24 @@ pub(super) struct Pause {
 
 /// The pauses of one shard, with their ends.
 #[derive(Default)]
-pub(super) struct Pauses(RefCell<Expiring<Pause>>);
+pub(super) struct Pauses(RefCell<Deadlines<Pause>>);
 
 impl Pauses {
     /// The tickets and ends of a member's pauses, in the order of their turns.
     fn of(&self, session: &SessionKey) -> Vec<(i64, Nanos)> {
         let bound = |ticket| Pause { session: session.clone(), ticket };
         let all = self.0.borrow();
-        all.ends()
-            .range(bound(i64::MIN)..=bound(i64::MAX))
-            .map(|(it, end)| (it.ticket, *end))
-            .collect()
+        all.range(bound(i64::MIN)..=bound(i64::MAX)).map(|(it, end)| (it.ticket, end)).collect()
     }
 
     /// Until when a member is paused.
     pub fn end_of(&self, session: &SessionKey) -> Nanos {
         self.of(session).into_iter().map(|(_, end)| end).max().unwrap_or_default()
     }
-
-    fn has_room_for(&self, pause: &Pause, now: Nanos) -> bool {
-        let mut all = self.0.borrow_mut();
-        all.expire(now);
-        all.ends().len() < PAUSES_MAX || all.ends().contains_key(pause)
-    }
 }
 
 fn insert(broker: &Broker, pause: &Pause, now: Nanos) {
-    broker.share.pauses.0.borrow_mut().insert(pause.clone(), now.plus_ms(PAUSE_MS));
+    broker.share.pauses.0.borrow_mut().set(pause.clone(), now.plus_ms(PAUSE_MS));
     tell_member(broker, &pause.session);
 }
 
@@ -84,7 +75,7 @@ pub(super) async fn begin(broker: &Rc<Broker>, pause: Pause) -> bool {
 pub(super) async fn extend(broker: &Rc<Broker>, pause: Pause) -> bool {
     on_shard(broker, pause.session.shard(broker), move |broker| {
         let (pauses, now) = (&broker.share.pauses, broker.client.env().now());
-        if pauses.has_room_for(&pause, now) {
+        if pauses.0.borrow_mut().make_room(&pause, PAUSES_MAX, now) {
             insert(&broker, &pause, now);
         }
         let must_wait = pauses.of(&pause.session).first().is_none_or(|it| it.0 != pause.ticket);
@@ -113,7 +104,7 @@ async fn is_occupied(broker: &Rc<Broker>, session: &SessionKey) -> bool {
 
 pub(super) fn end(broker: &Rc<Broker>, pause: Pause) {
     tell_shard(broker, pause.session.shard(broker), move |broker| {
-        broker.share.pauses.0.borrow_mut().remove(&pause);
+        broker.share.pauses.0.borrow_mut().cancel(&pause);
         tell_member(broker, &pause.session);
     });
 }

@@ -6,14 +6,13 @@ use std::path::PathBuf;
 
 use millrace_io::{DirEntry, Env};
 
-use super::directory_format::read_text;
-use super::recovery::RecoveredBrokerState;
-use super::{BootError, EngineSettings};
+use super::error::BootError;
+use super::files::{BROKER_EPOCH, read_text};
+use super::settings::EngineSettings;
+use super::state::RecoveredBrokerState;
 use crate::log::text_file::{verify_checksum, with_checksum};
 use crate::rpc::ShardClient;
 
-/// Name of the file. A tool that gives up records has to remove it.
-pub const BROKER_EPOCH: &str = "millrace-broker-epoch";
 /// How often to check whether the broker is registered. Milliseconds.
 const REGISTRATION_CHECK_MS: u64 = 50;
 

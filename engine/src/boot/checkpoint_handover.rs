@@ -10,9 +10,10 @@ use millrace_io::Env;
 use millrace_metadata::MetadataImage;
 use millrace_metadata::owners::Owners;
 
+use super::error::BootError;
+use super::files::write_file;
+use super::settings::EngineSettings;
 use super::shard_tasks::run_on_shards;
-use super::start::write_file;
-use super::{BootError, EngineSettings};
 use crate::log::offset_checkpoint::LogOffsets;
 use crate::rpc::ShardClient;
 use crate::shard::event::CheckpointFile;
@@ -66,9 +67,7 @@ async fn hand_over(
         }
     }
     let writes = paths.into_iter().zip(extended).map(|(path, offsets)| {
-        async move |env: Env| {
-            write_file(&env, &path?, format_checkpoint(&offsets?).into()).await.err()
-        }
+        async move |env: Env| write_file(&env, &path?, format_checkpoint(&offsets?)).await.err()
     });
     let failed_writes = run_on_shards(client, writes.collect()).await?.into_iter().flatten();
     Ok(stored.into_iter().filter_map(Result::err).chain(failed_writes).collect())

@@ -19,12 +19,14 @@ use millrace_metadata::snapshot_schedule::SnapshotSchedule;
 use millrace_metadata::topics::DIRECTORY_LOST;
 use millrace_metadata::{MetadataImage, bootstrap};
 
+use super::error::BootError;
 use super::identity::check_history;
 use super::load_metadata::load_snapshot;
 use super::lost_replicas::{mark_lost_replicas, record_unplaced_replicas};
-use super::recovery::LogDirContents;
 use super::refusals::{check_first_metadata, check_update};
-use super::{BootError, EngineSettings, refused_node};
+use super::refused_node;
+use super::settings::EngineSettings;
+use super::state::{LogDirContents, RecoveredBrokerState};
 use crate::rpc::{BrokerIdentity, CONTROLLER_SHARD, ShardClient};
 use crate::shard::call::CommitMetadata;
 use crate::shard::metadata_follower::MetadataFollower;
@@ -56,6 +58,27 @@ pub struct JoinContext {
     pub flushed_broker_epoch: i64,
     /// The earliest broker epoch that any log directory has recorded as its last, or -1. It exposes a snapshot from before the previous run.
     pub disk_epoch: i64,
+}
+
+impl JoinContext {
+    pub(super) fn new(broker: &RecoveredBrokerState) -> Self {
+        // The epoch that all log directories have, or -1.
+        let common_epoch = |epochs: &[i64]| {
+            let is_complete = epochs.len() == broker.identity.log_dirs.count();
+            match epochs {
+                [first, rest @ ..] if is_complete && rest.iter().all(|it| it == first) => *first,
+                _ => -1,
+            }
+        };
+        let is_flushed = !broker.common.may_have_holes && broker.failed_log_dirs.is_empty();
+        let all = [&broker.shutdown_epochs[..], &broker.flushed_epochs].concat();
+        Self {
+            identity: broker.identity.clone(),
+            previous_broker_epoch: common_epoch(&broker.shutdown_epochs),
+            flushed_broker_epoch: if is_flushed { common_epoch(&all) } else { -1 },
+            disk_epoch: all.iter().copied().filter(|epoch| *epoch >= 0).min().unwrap_or(-1),
+        }
+    }
 }
 
 /// How the controllers know an observer, apart from its node id.

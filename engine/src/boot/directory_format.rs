@@ -7,19 +7,16 @@ use std::path::Path;
 use bytes::Bytes;
 use millrace_io::{DirEntry, Env};
 
-use super::BootError;
-use super::broker_epoch::BROKER_EPOCH;
-use super::durability::DURABILITY;
+use super::error::{BootError, UnknownFormat};
+use super::files::{BROKER_EPOCH, DURABILITY, LOST_REPLICAS, read_text};
 use super::first_release::{
     downgrade_guard_name, downgrade_guard_text, is_first_release_file_name,
     parse_first_release_offsets,
 };
-use super::lost_replicas::LOST_REPLICAS;
 use crate::log::missing_partitions::MISSING_PARTITIONS;
 use crate::log::text_file::verify_checksum;
 use crate::shard::event::CheckpointFile;
 use crate::storage::is_full;
-use crate::storage::limits::SMALL_FILE_BYTES_MAX;
 use crate::storage::write::checkpoint_files::{
     CLEAN_SHUTDOWN_RECOVERY_POINTS, is_offsets_file_name,
 };
@@ -30,27 +27,6 @@ pub const FORMAT_FILE: &str = "millrace-format";
 pub const DIRECTORY_VERSION: u32 = 1;
 /// The same for the other text files.
 const TEXT_FILE_VERSION: u32 = 0;
-
-/// A file of a log directory has a format that this release does not know.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum UnknownFormat {
-    /// A newer release has written it.
-    #[error(
-        "a newer release of millrace wrote this file in format version {found}, and this release reads up to version {known}: use the \
-         newer release, or restore a backup from before the upgrade"
-    )]
-    Newer {
-        /// The file's version.
-        found: u32,
-        /// The newest version that this release reads.
-        known: u32,
-    },
-    /// [`FORMAT_FILE`] does not begin with a version.
-    #[error(
-        "the first line is not a format version: if no newer release of millrace has used the log directory, remove the file"
-    )]
-    Unreadable,
-}
 
 /// Whether this is the name of one of this broker's text files, whose first line is its format version.
 #[must_use]
@@ -88,12 +64,6 @@ pub(super) async fn check_format(env: &Env, entries: &[DirEntry]) -> Result<bool
         is_old |= parse_first_release_offsets(&text, |_| 0).is_some();
     }
     Ok(is_old)
-}
-
-pub(super) async fn read_text(env: &Env, path: &Path) -> Result<String, BootError> {
-    let read = env.read_file(path, SMALL_FILE_BYTES_MAX).await;
-    let bytes = read.map_err(|source| BootError::Io { path: path.to_owned(), source })?;
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 /// Whether this is one of the files that [`record_format`] writes.

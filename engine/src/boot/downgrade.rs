@@ -8,9 +8,9 @@ use std::path::Path;
 use bytes::Bytes;
 use millrace_io::Env;
 
-use super::BootError;
-use super::partition_dirs::read_partition_metadata;
-use super::recovery::LogDirContents;
+use super::error::BootError;
+use super::files::{read_partition_metadata, write_file};
+use super::state::LogDirContents;
 use crate::log::file_names::{DirectoryKind, PartitionDirectoryName};
 use crate::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
 use crate::storage::is_full;
@@ -34,9 +34,7 @@ pub(super) async fn distrust_indexes_after_downgrade(
         match read_partition_metadata(env, &entry.path).await {
             Ok(Some(stored)) if stored.has_transaction_indexes => {
                 let text = PartitionMetadata { has_transaction_indexes: false, ..stored }.to_text();
-                let path = entry.path.join(PARTITION_METADATA);
-                let written = env.write_file_atomically(&path, text.into()).await;
-                written.map_err(|source| BootError::Io { path, source })?;
+                write_file(env, &entry.path.join(PARTITION_METADATA), text).await?;
             }
             Ok(_) => {}
             // Opening the partition reports this.

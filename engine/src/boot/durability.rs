@@ -8,13 +8,11 @@ use std::path::Path;
 
 use millrace_io::{DirEntry, Env};
 
-use super::directory_format::read_text;
-use super::recovery::RecoveredBrokerState;
-use super::{BootError, EngineSettings};
+use super::error::BootError;
+use super::files::{DURABILITY, read_text};
+use super::settings::EngineSettings;
+use super::state::RecoveredBrokerState;
 use crate::log::text_file::with_checksum;
-
-/// Name of the file.
-pub(super) const DURABILITY: &str = "millrace-durability";
 
 fn text(is_flushed: bool) -> String {
     with_checksum(format!("0\n{}\n", if is_flushed { "fsync" } else { "written" }))

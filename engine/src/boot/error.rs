@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use millrace_formats::types::NodeId;
 use millrace_metadata::support::Refusal;
 
-use super::directory_format::UnknownFormat;
 use crate::log::wal_identity::WalDirError;
 use crate::shard::event::StorageError;
 use crate::wal::format::FormatError;
@@ -203,4 +202,25 @@ pub enum BootError {
     /// The metadata log cannot be read or written.
     #[error("cannot use the metadata log: {0}")]
     MetadataLog(String),
+}
+
+/// A file of a log directory has a format that this release does not know.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum UnknownFormat {
+    /// A newer release has written it.
+    #[error(
+        "a newer release of millrace wrote this file in format version {found}, and this release reads up to version {known}: use the \
+         newer release, or restore a backup from before the upgrade"
+    )]
+    Newer {
+        /// The file's version.
+        found: u32,
+        /// The newest version that this release reads.
+        known: u32,
+    },
+    /// `millrace-format` does not begin with a version.
+    #[error(
+        "the first line is not a format version: if no newer release of millrace has used the log directory, remove the file"
+    )]
+    Unreadable,
 }

@@ -1,15 +1,15 @@
 //! `meta.properties`: the node and cluster that the log directories belong to, and the id of each directory.
 
-use bytes::Bytes;
 use millrace_base::inject_fault;
 use millrace_formats::types::Uuid;
 use millrace_io::Env;
 use millrace_metadata::loader::DeletedTopics;
 use millrace_metadata::{MetadataImage, bootstrap};
 
-use super::partition_dirs::read_topic_id;
-use super::recovery::{LogDirContents, META_PROPERTIES};
-use super::{BootError, EngineSettings, METADATA_DIR};
+use super::error::BootError;
+use super::files::{META_PROPERTIES, read_topic_id, write_file};
+use super::settings::{EngineSettings, METADATA_DIR};
+use super::state::LogDirContents;
 use crate::log::file_names::{DirectoryKind, PartitionDirectoryName};
 use crate::log::meta_properties::MetaProperties;
 
@@ -124,10 +124,7 @@ pub(super) async fn write_meta_properties(
     };
     if directory.meta.as_ref() != Some(&complete) {
         let path = settings.log_dir(directory.index).join(META_PROPERTIES);
-        let text = Bytes::from(complete.to_text());
-        env.write_file_atomically(&path, text)
-            .await
-            .map_err(|source| BootError::Io { path, source })?;
+        write_file(env, &path, complete.to_text()).await?;
     }
     let before = directory.meta.as_ref().and_then(|meta| meta.wal.as_ref());
     if let Some(link) = before.filter(|_| complete.wal.is_none()) {

@@ -9,7 +9,8 @@ use millrace_metadata::loader::LoadedMetadata;
 use millrace_metadata::record::FeatureLevel;
 use millrace_metadata::snapshot::{self, SnapshotId};
 
-use super::{BootError, EngineSettings};
+use super::error::BootError;
+use super::settings::EngineSettings;
 
 const BOOTSTRAP_BYTES_MAX: usize = 16 << 20;
 

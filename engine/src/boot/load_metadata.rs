@@ -10,7 +10,7 @@ use millrace_io::Env;
 use millrace_metadata::loader::{LoadedMetadata, MetadataLoader};
 use millrace_metadata::snapshot::{self, SnapshotId};
 
-use super::BootError;
+use super::error::BootError;
 use crate::partition::RecoveredLog;
 use crate::shard::controller_host::METADATA_PARTITION;
 use crate::shard::event::{Event, Job};

@@ -12,7 +12,7 @@ use millrace_io::ring::file_lock::{LockAttempt, try_lock};
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 use rustix::io::Errno;
 
-use super::METADATA_DIR;
+use super::settings::METADATA_DIR;
 
 const LOCK_FILE: &str = ".lock";
 /// This file is in the directories of a backup, and in log directories until their restore is complete.

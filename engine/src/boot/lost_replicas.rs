@@ -15,16 +15,14 @@ use millrace_metadata::MetadataImage;
 use millrace_metadata::placement::LogDirs;
 use millrace_metadata::topics::{DIRECTORY_LOST, DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED};
 
-use super::partition_dirs::read_topic_id;
-use super::recovery::LogDirContents;
-use super::unfinished_moves::find_directories;
-use super::{BootError, EngineSettings};
+use super::error::BootError;
+use super::files::{LOST_REPLICAS, find_directories, read_topic_id};
+use super::settings::EngineSettings;
+use super::state::LogDirContents;
 use crate::log::file_names::{DirectoryKind, PartitionDirectoryName};
 use crate::storage::write::checkpoint_files::{format_checkpoint, parse_checkpoint};
 
-/// The file in the first log directory. It has the format of the checkpoint files, with 0 as each generation and offset.
-pub(super) const LOST_REPLICAS: &str = "millrace-lost-replicas";
-/// Maximum size of that file. Bytes.
+/// Maximum size of [`LOST_REPLICAS`]. Bytes.
 const FILE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 fn file_path(settings: &EngineSettings) -> PathBuf {

@@ -10,19 +10,18 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-use bytes::Bytes;
 use millrace_base::limits::{BLOCK_BYTES, SEGMENT_WRITE_BYTES};
 use millrace_formats::types::{Generation, TopicPartition};
 use millrace_io::{DirEntry, Env, File, OpenMode};
 
-use super::BootError;
-use super::directory_format::{is_versioned_text_file, read_text};
+use super::directory_format::is_versioned_text_file;
+use super::error::BootError;
+use super::files::{read_partition_metadata, read_text, write_file};
 use super::first_release::{
     converted_journal_name, downgrade_guard_name, downgrade_guard_text, has_outdated_wal_files,
     is_first_release_file_name, parse_first_release_offsets,
 };
 use super::old_wal::read_failure;
-use super::partition_dirs::read_partition_metadata;
 use crate::log::file_names::{DirectoryKind, PartitionDirectoryName};
 use crate::storage::recovery::segment_checkpoints::remove_segment_checkpoints;
 use crate::storage::write::checkpoint_files::format_checkpoint;
@@ -68,13 +67,13 @@ pub(super) async fn migrate(
     if has_outdated_wal_files(files().map(|entry| entry.name.as_str())) {
         quarantine_wal_files(env, log_dir, entries).await?;
     }
-    write_text(env, &log_dir.join(downgrade_guard_name()), downgrade_guard_text()).await?;
+    write_file(env, &log_dir.join(downgrade_guard_name()), downgrade_guard_text()).await?;
     let (mut checkpoint_files_converted, mut journal_files_converted, mut files_removed) =
         (0, 0, 0);
     for entry in files().filter(|entry| is_versioned_text_file(&entry.name)) {
         let text = read_text(env, &entry.path).await?;
         if let Some(offsets) = parse_first_release_offsets(&text, |id| generations.of(id)) {
-            write_text(env, &entry.path, format_checkpoint(&offsets)).await?;
+            write_file(env, &entry.path, format_checkpoint(&offsets)).await?;
             checkpoint_files_converted += 1;
         }
     }
@@ -145,10 +144,6 @@ async fn convert_journal(
     };
     write.await.map_err(failed(&temporary))?;
     Ok(true)
-}
-
-async fn write_text(env: &Env, path: &Path, text: String) -> Result<(), BootError> {
-    env.write_file_atomically(path, Bytes::from(text)).await.map_err(failed(path))
 }
 
 fn failed(path: &Path) -> impl Fn(io::Error) -> BootError {

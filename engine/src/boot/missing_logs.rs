@@ -15,9 +15,10 @@ use millrace_io::join_all::join_all;
 use millrace_io::{DirEntry, Env};
 use millrace_metadata::MetadataImage;
 
-use super::partition_dirs::read_partition_metadata;
-use super::recovery::{LogDirContents, RecoveredBrokerState};
-use super::{BootError, EngineSettings};
+use super::error::BootError;
+use super::files::{RECOVERY_POINTS, read_partition_metadata};
+use super::settings::EngineSettings;
+use super::state::{LogDirContents, RecoveredBrokerState};
 use crate::log::file_names::{
     DirectoryKind, FileKind, FileState, LogFileName, PartitionDirectoryName, directory_name,
 };

@@ -3,23 +3,22 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use millrace_base::limits::{BLOCK_BYTES, WAL_FILE_BYTES};
-use millrace_formats::types::ShardId;
 use millrace_io::join_all::join_all;
 use millrace_io::{DirEntry, Env, File, OpenMode};
 
 use super::durability::record_durability;
-use super::recovery::RecoveredBrokerState;
+use super::error::BootError;
+use super::settings::EngineSettings;
 use super::shard_tasks::run_on_shards;
-use super::{BootError, EngineSettings};
+use super::state::{RecoveredBrokerState, WalFileFound};
 use crate::rpc::ShardClient;
 use crate::shard::call::{AllowWalGrowth, AwaitRecovery};
 use crate::storage::write::void_wal::void_wal_file;
 use crate::storage::write::wal_file::{parse_wal_file_name, read_wal_file};
 use crate::storage::{DirectIo, is_full};
-use crate::wal::allocator::WalFileId;
 use crate::wal::extents::RedoIndex;
 use crate::wal::format::{FormatError, VOID_SHARD, read_superblock};
 use crate::wal::replay::{self, RedoByPartition};
@@ -29,26 +28,6 @@ const CONCURRENT_FILES_MAX: usize = 8;
 /// This part of the memory for recent records is for files that are being read, and as much for the newest files, which recovery is most
 /// likely to need.
 const MEMORY_DIVISOR: usize = 3;
-
-/// A WAL file of the previous run.
-#[derive(Clone)]
-pub(super) struct WalFileFound {
-    /// Index of its log directory.
-    pub directory: usize,
-    pub shard: ShardId,
-    pub file: WalFileId,
-    pub path: PathBuf,
-    pub is_full_length: bool,
-    /// None if it has never been used.
-    pub sequence: Option<u64>,
-    is_void: bool,
-}
-
-impl WalFileFound {
-    fn may_have_entries(&self) -> bool {
-        self.sequence.is_some() && !self.is_void
-    }
-}
 
 /// Finds the WAL files of all shards among the entries of a log directory. Reads only their first blocks.
 pub(super) async fn find_wal_files(

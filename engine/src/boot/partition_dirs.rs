@@ -4,21 +4,19 @@
 //! metadata of older versions do not record the log directory.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use millrace_formats::types::{TopicId, TopicPartition, Uuid};
+use millrace_formats::types::{TopicPartition, Uuid};
 use millrace_io::Env;
 use millrace_metadata::MetadataImage;
 use millrace_metadata::placement::LogDirs;
 use millrace_metadata::topics::{DIRECTORY_LOST, DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED};
 
+use super::error::BootError;
+use super::files::{list_partitions, read_topic_id};
+use super::settings::{EngineSettings, METADATA_DIR};
 use super::strays::Strays;
-use super::{BootError, EngineSettings};
 use crate::log::file_names::{DirectoryKind, PartitionDirectoryName};
-use crate::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
-
-/// `partition.metadata` has one line.
-const PARTITION_METADATA_BYTES_MAX: usize = 64 * 1024;
 
 /// A partition's directory.
 struct PartitionLocation {
@@ -125,12 +123,8 @@ async fn list_partition_dirs(
     let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
     let mut strays = Vec::new();
     for index in (0..settings.log_dirs.len()).filter(|index| directories.id(*index).is_some()) {
-        let dir = settings.log_dir(index);
-        let failed = |source| BootError::Io { path: dir.to_owned(), source };
-        let entries = env.list_dir(dir).await.map_err(failed)?;
-        for entry in entries.into_iter().filter(|entry| entry.is_dir) {
-            let Some(name) = PartitionDirectoryName::parse(&entry.name) else { continue };
-            if name.kind != DirectoryKind::Current || entry.name == super::METADATA_DIR {
+        for (path, name) in list_partitions(env, settings.log_dir(index)).await? {
+            if name.kind != DirectoryKind::Current || path.ends_with(METADATA_DIR) {
                 continue;
             }
             // Opening the partition detects a directory of an earlier topic with the same name.
@@ -138,7 +132,7 @@ async fn list_partition_dirs(
             let at = topic.filter(|topic| topic.partition(name.partition).is_some());
             let at =
                 at.map(|topic| TopicPartition { topic_id: topic.id, partition: name.partition });
-            let place = PartitionLocation { index, path: entry.path, name };
+            let place = PartitionLocation { index, path, name };
             match at {
                 Some(at) => found.entry(at).or_default().push(place),
                 None => strays.push(place),
@@ -146,23 +140,4 @@ async fn list_partition_dirs(
         }
     }
     Ok((found, strays))
-}
-
-/// The topic id recorded in a partition's directory, if there is one.
-pub(super) async fn read_topic_id(env: &Env, dir: &Path) -> Result<Option<TopicId>, BootError> {
-    Ok(read_partition_metadata(env, dir).await?.map(|metadata| metadata.topic_id))
-}
-
-/// The content of `partition.metadata` in a partition's directory, if there is a valid one.
-pub(super) async fn read_partition_metadata(
-    env: &Env,
-    dir: &Path,
-) -> Result<Option<PartitionMetadata>, BootError> {
-    let path = dir.join(PARTITION_METADATA);
-    match env.read_file(&path, PARTITION_METADATA_BYTES_MAX).await {
-        // Opening the partition reports a malformed file.
-        Ok(text) => Ok(PartitionMetadata::from_text(&String::from_utf8_lossy(&text)).ok()),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-        Err(source) => Err(BootError::Io { path, source }),
-    }
 }

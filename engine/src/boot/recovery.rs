@@ -1,9 +1,7 @@
 //! Reads the state that the log directories hold at start-up: identity, checkpoint files and write-ahead logs.
 
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use millrace_base::inject_fault;
 use millrace_formats::types::{LogId, ShardId, TopicPartition, Uuid};
 use millrace_io::join_all::join_all;
@@ -11,135 +9,35 @@ use millrace_io::shortage::remedy_for;
 use millrace_io::{DirEntry, Env};
 use millrace_metadata::MetadataImage;
 use millrace_metadata::loader::DeletedTopics;
-use millrace_metadata::owners::Owners;
 use millrace_metadata::placement::LogDirs;
 
-use super::EngineSettings;
-use super::broker_epoch::{BROKER_EPOCH, read_broker_epoch};
-use super::cluster::JoinContext;
-use super::directory_format::{check_format, is_format_marker, record_format};
+use super::broker_epoch::read_broker_epoch;
+use super::directory_format::{check_format, record_format};
 use super::durability::{may_have_holes, read_durability};
 use super::error::BootError;
+use super::files::{BROKER_EPOCH, META_PROPERTIES, RECOVERY_POINTS, read_small, write_file};
 use super::migration::{Generations, migrate};
-use super::old_wal::{WalFileFound, find_wal_files, index_wal_files, void_old_wal_files};
+use super::old_wal::{find_wal_files, index_wal_files, void_old_wal_files};
+use super::settings::EngineSettings;
+use super::state::{LogDirContents, RecoveredBrokerState};
 use super::wal_dirs::{read_wal_dir, renew_link};
 use crate::log::clean_shutdown::{CLEAN_SHUTDOWN, parse_clean_shutdown};
 use crate::log::meta_properties::MetaProperties;
 use crate::log::offset_checkpoint::{
     CLEANER_OFFSETS, HIGH_WATERMARKS, LOG_START_OFFSETS, LogOffsets, merge_offsets,
 };
-use crate::log::wal_identity::WalLink;
-use crate::partition::segment_checkpoint::SegmentCheckpoint;
 use crate::rpc::{BrokerIdentity, ShardClient};
 use crate::shard::RecoveredState;
 use crate::shard::controller_host::METADATA_PARTITION;
 use crate::shard::event::CheckpointFile;
-use crate::storage::recovery::segment_checkpoints::is_segment_checkpoints_file_name;
-use crate::storage::recovery::segment_checkpoints::read_segment_checkpoints;
-use crate::storage::recovery::segment_checkpoints::remove_segment_checkpoints;
-use crate::storage::write::checkpoint_files::CLEAN_SHUTDOWN_RECOVERY_POINTS;
-use crate::storage::write::checkpoint_files::OffsetsByName;
-use crate::storage::write::checkpoint_files::format_checkpoint;
-use crate::storage::write::checkpoint_files::offsets_file_name;
-use crate::storage::write::checkpoint_files::read_offsets;
-use crate::storage::write::checkpoint_files::read_offsets_by_name;
-use crate::storage::write::wal_file::NO_DOWNGRADE;
+use crate::storage::recovery::segment_checkpoints::{
+    is_segment_checkpoints_file_name, read_segment_checkpoints, remove_segment_checkpoints,
+};
+use crate::storage::write::checkpoint_files::{
+    CLEAN_SHUTDOWN_RECOVERY_POINTS, OffsetsByName, format_checkpoint, offsets_file_name,
+    read_offsets, read_offsets_by_name,
+};
 use crate::wal::replay::{self, RedoByPartition};
-
-/// Maximum size of `meta.properties`. Bytes.
-const SMALL_FILE_BYTES_MAX: usize = 64 * 1024 * 1024;
-pub(super) const META_PROPERTIES: &str = "meta.properties";
-/// Kafka's file of recovery points. The segments hold everything below these offsets.
-pub(super) const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
-
-/// The state of all shards, recovered from disk by shard 0.
-pub(super) struct RecoveredBrokerState {
-    pub(super) identity: BrokerIdentity,
-    /// Log directories that cannot be used.
-    pub(super) failed_log_dirs: Vec<usize>,
-    /// `meta.properties` of the other ones, with their indexes.
-    pub(super) metas: Vec<(usize, MetaProperties)>,
-    /// Whether all log directories are new.
-    pub(super) is_first_start: bool,
-    /// The part that is the same for every shard.
-    pub(super) common: RecoveredState,
-    /// Redo records of the metadata log.
-    pub(super) metadata_redo: Vec<replay::RedoRecord>,
-    /// Only releases that did not record their durability left the metadata log unflushed.
-    pub(super) may_metadata_have_holes: bool,
-    pub(super) redo: RedoByPartition,
-    /// The topics whose deletion this start has replayed.
-    pub(super) deleted_topics: DeletedTopics,
-    wal_files: Vec<WalFileFound>,
-    /// Segment checkpoints, with the index of the log directory that each was found in.
-    segment_checkpoints: Vec<(usize, TopicPartition, SegmentCheckpoint)>,
-    /// Write-ahead log files to remove once every partition is open.
-    pub(super) old_wal_files: Vec<PathBuf>,
-    /// Log start offsets, recovery points, the progress of the log cleaner and high watermarks from Kafka's checkpoint files, by log directory.
-    /// Kafka identifies partitions by topic name.
-    pub(super) kafka_checkpoints: Vec<(usize, [OffsetsByName; 4])>,
-    /// The broker epochs in the markers of a clean shutdown, one for each log directory that has a marker.
-    shutdown_epochs: Vec<i64>,
-    /// The same for the other log directories: the broker epochs under which they were flushed.
-    flushed_epochs: Vec<i64>,
-}
-
-/// The contents of a readable log directory.
-pub(super) struct LogDirContents {
-    pub(super) index: usize,
-    pub(super) entries: Vec<DirEntry>,
-    /// `None` if the directory has never been used.
-    pub(super) meta: Option<MetaProperties>,
-    /// The id in `meta.properties`, or a new one.
-    pub(super) id: Uuid,
-    /// The link in `meta.properties`, if it leads to the configured WAL directory.
-    pub(super) wal_link: Option<WalLink>,
-    /// The files in the log directory and in that WAL directory.
-    wal_files: Vec<WalFileFound>,
-    /// Whether it has files of the first release.
-    needs_migration: bool,
-    /// Whether its records were flushed before they were acknowledged, if that is recorded.
-    is_flushed: Option<bool>,
-}
-
-impl LogDirContents {
-    /// Whether the directory has been added to the log directories of an existing broker.
-    fn is_new(&self) -> bool {
-        self.index > 0 && self.meta.is_none()
-    }
-
-    /// Whether no broker has used the directory. A controller in the same process writes `meta.properties` first.
-    fn is_unused(&self, settings: &EngineSettings) -> bool {
-        self.meta.is_none()
-            || (settings.has_controller && self.is_flushed().is_none() && !self.has_own_files())
-    }
-
-    /// Whether any release of this broker has used the directory.
-    fn has_own_files(&self) -> bool {
-        // A start that is refused leaves the markers too.
-        let is_own = |name: &str| {
-            name.starts_with("millrace-")
-                && !name.starts_with(NO_DOWNGRADE)
-                && !is_format_marker(name)
-        };
-        self.meta.as_ref().is_some_and(|meta| meta.wal.is_some())
-            || self.entries.iter().any(|entry| !entry.is_dir && is_own(&entry.name))
-    }
-
-    /// Whether its records were flushed before they were acknowledged, if that is known. Those of Apache Kafka were not.
-    fn is_flushed(&self) -> Option<bool> {
-        let is_from_kafka = self.contains(RECOVERY_POINTS) && !self.has_own_files();
-        self.is_flushed.or(is_from_kafka.then_some(false))
-    }
-
-    fn is_clean(&self) -> bool {
-        self.contains(CLEAN_SHUTDOWN) || self.is_new()
-    }
-
-    pub(super) fn contains(&self, name: &str) -> bool {
-        self.entries.iter().any(|entry| entry.name == name)
-    }
-}
 
 /// Reads the log directories. An I/O error takes a directory offline, except for the first. Any other error prevents the start.
 ///
@@ -430,99 +328,6 @@ async fn recover_log_dir(
     Ok(directory.id)
 }
 
-impl RecoveredBrokerState {
-    pub(super) fn join_context(&self) -> JoinContext {
-        let is_flushed = !self.common.may_have_holes && self.failed_log_dirs.is_empty();
-        let all = [&self.shutdown_epochs[..], &self.flushed_epochs].concat();
-        JoinContext {
-            identity: self.identity.clone(),
-            previous_broker_epoch: self.common_epoch(&self.shutdown_epochs),
-            flushed_broker_epoch: if is_flushed { self.common_epoch(&all) } else { -1 },
-            disk_epoch: all.iter().copied().filter(|epoch| *epoch >= 0).min().unwrap_or(-1),
-        }
-    }
-
-    /// The epoch that all log directories have, or -1.
-    fn common_epoch(&self, epochs: &[i64]) -> i64 {
-        let is_complete = epochs.len() == self.identity.log_dirs.count();
-        match epochs {
-            [first, rest @ ..] if is_complete && rest.iter().all(|epoch| epoch == first) => *first,
-            _ => -1,
-        }
-    }
-
-    /// Splits the state by shard. Unless the checkpoints have been handed over, every shard keeps the offsets of all
-    /// partitions, so that they stay in its files.
-    pub(super) fn distribute(
-        &mut self,
-        settings: &EngineSettings,
-        owners: &Owners,
-        is_handed_over: bool,
-    ) -> Vec<RecoveredState> {
-        let take_owned = |offsets: &mut LogOffsets| -> Vec<_> {
-            let is_owned = |log: &LogId| is_handed_over && owners.placed(log.partition).is_some();
-            offsets.extract_if(.., |log, _| is_owned(log)).collect()
-        };
-        let log_starts = take_owned(&mut self.common.log_starts);
-        let clean_offsets = take_owned(&mut self.common.clean_offsets);
-        let is_needed = !self.common.was_clean;
-        let directories = &self.common.log_dirs;
-        let is_of = |file: &WalFileFound, shard| {
-            file.shard == shard && file.path == settings.wal_file_path(shard, file.file)
-        };
-        let mut by_shard: Vec<RecoveredState> = (0..settings.shards)
-            .map(|shard| {
-                let own_files = self.wal_files.iter().filter(|file| is_of(file, shard));
-                let next_wal_file = own_files.clone().map(|found| found.file + 1).max();
-                let mut reusable: Vec<_> =
-                    own_files.filter(|found| !is_needed && found.is_full_length).collect();
-                // Its share of the space may have become smaller. The newest file shows how far the log has come.
-                reusable.sort_by_key(|found| std::cmp::Reverse(found.sequence));
-                let files_max = settings.shard_settings(shard).wal_files_max;
-                let reusable_wal_files =
-                    reusable.iter().take(files_max).rev().map(|found| found.file).collect();
-                let has_old_wal = is_needed && !self.wal_files.is_empty();
-                RecoveredState {
-                    next_wal_file: next_wal_file.unwrap_or(0),
-                    reusable_wal_files,
-                    has_old_wal,
-                    lacks_hand_over: !is_handed_over,
-                    ..self.common.clone()
-                }
-            })
-            .collect();
-        let owner = |partition| usize::from(owners.shard_of(partition));
-        for (log, offset) in log_starts {
-            by_shard[owner(log.partition)].log_starts.insert(log, offset);
-        }
-        for (log, offset) in clean_offsets {
-            by_shard[owner(log.partition)].clean_offsets.insert(log, offset);
-        }
-        for (partition, redo) in std::mem::take(&mut self.redo) {
-            by_shard[owner(partition)].redo.insert(partition, redo);
-        }
-        for (index, partition, checkpoint) in std::mem::take(&mut self.segment_checkpoints) {
-            // A checkpoint in another log directory dates from before the partition was moved.
-            if owners.placed(partition).is_some_and(|it| directories.index_for_shard(it) == index) {
-                let recovered = &mut by_shard[owner(partition)];
-                let known = recovered.segment_checkpoints.entry(partition);
-                let known = known.or_insert_with(|| Arc::new(checkpoint.clone()));
-                if known.offset < checkpoint.offset {
-                    *known = Arc::new(checkpoint);
-                }
-            }
-        }
-        let is_reused = |file: &WalFileFound| {
-            let recovered = by_shard.get(usize::from(file.shard));
-            recovered.is_some_and(|it| it.reusable_wal_files.contains(&file.file))
-                && is_of(file, file.shard)
-        };
-        let old = self.wal_files.iter().filter(|file| !is_reused(file));
-        self.old_wal_files = old.map(|file| file.path.clone()).collect();
-        by_shard
-    }
-}
-
 /// Converts Kafka's checkpoint files, which identify partitions by topic name, to files by topic id. This has to happen before any
 /// topic can be deleted and another one created with its name.
 pub(super) async fn convert_kafka_checkpoints(
@@ -555,9 +360,7 @@ pub(super) async fn convert_kafka_checkpoints(
                 continue;
             }
             let path = settings.log_dir(index).join(name);
-            let text = format_checkpoint(offsets);
-            let written = env.write_file_atomically(&path, Bytes::from(text)).await;
-            written.map_err(|source| BootError::Io { path, source })?;
+            write_file(env, &path, format_checkpoint(offsets)).await?;
         }
         merge_offsets(&mut common.log_starts, starts);
         merge_offsets(Arc::make_mut(&mut common.recovery_points), points);
@@ -569,12 +372,6 @@ pub(super) async fn convert_kafka_checkpoints(
         offsets.retain(|log, _| image.topics.partition(log.partition).is_some());
     }
     Ok(())
-}
-
-pub(super) async fn read_small(env: &Env, path: &Path) -> Result<Vec<u8>, BootError> {
-    env.read_file(path, SMALL_FILE_BYTES_MAX)
-        .await
-        .map_err(|source| BootError::Io { path: path.to_owned(), source })
 }
 
 /// Removes directories of deleted partitions that still existed when the broker stopped.

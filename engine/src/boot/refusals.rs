@@ -7,8 +7,9 @@ use millrace_metadata::delta::MetadataUpdate;
 use millrace_metadata::support::{self, Refusal};
 use millrace_metadata::topics::DIRECTORY_LOST;
 
-use super::partition_dirs::read_topic_id;
-use super::{BootError, EngineSettings};
+use super::error::BootError;
+use super::files::read_topic_id;
+use super::settings::EngineSettings;
 use crate::log::file_names::directory_name;
 use crate::signals::Suspension;
 

@@ -12,9 +12,10 @@ use millrace_io::{DirEntry, Env, File, OpenMode};
 use millrace_metadata::MetadataImage;
 use millrace_metadata::broker_config::BrokerOverrides;
 
-use super::recovery::RecoveredBrokerState;
+use super::error::BootError;
+use super::settings::EngineSettings;
 use super::shard_tasks::run_on_shards;
-use super::{BootError, EngineSettings};
+use super::state::RecoveredBrokerState;
 use crate::log::file_names::{FileKind, LogFileName};
 use crate::log::segment::OpenSegment;
 use crate::rpc::ShardClient;

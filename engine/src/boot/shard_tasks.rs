@@ -7,7 +7,7 @@ use std::sync::mpsc::channel;
 use futures_lite::future::BoxedLocal;
 use millrace_io::Env;
 
-use super::BootError;
+use super::error::BootError;
 use crate::rpc::ShardClient;
 
 type Task = Box<dyn FnOnce(Env) -> BoxedLocal<()> + Send>;

@@ -6,9 +6,8 @@ use std::path::Path;
 
 use millrace_formats::types::ShardId;
 
-use super::EngineSettings;
-use super::durability::DURABILITY;
-use super::recovery::RECOVERY_POINTS;
+use super::files::{DURABILITY, RECOVERY_POINTS};
+use super::settings::EngineSettings;
 use crate::driver::ShardShutdown;
 use crate::log::clean_shutdown::{CLEAN_SHUTDOWN, format_clean_shutdown};
 use crate::log::offset_checkpoint::{

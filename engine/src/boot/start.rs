@@ -31,23 +31,24 @@ use millrace_metadata::topics::DIRECTORY_LOST;
 
 use super::broker_epoch::record_broker_epoch;
 use super::checkpoint_handover::hand_over_checkpoints;
-use super::cluster::{ClusterHooks, ClusterMetadata};
+use super::cluster::{ClusterHooks, ClusterMetadata, JoinContext};
+use super::error::BootError;
+use super::files::write_file;
 use super::identity::new_id;
 use super::initial_users::add_initial_records;
 use super::load_metadata::load_metadata_log;
 use super::missing_logs::find_missing_logs;
 use super::old_wal::retire_old_wal_files;
 use super::partition_dirs::locate_partitions;
-use super::recovery::{
-    LogDirContents, RecoveredBrokerState, convert_kafka_checkpoints, recover_state,
-};
+use super::recovery::{convert_kafka_checkpoints, recover_state};
 use super::refusals::check_first_metadata;
 use super::reserved_space::{reserve_after_metadata_log, reserve_for_wal_files};
+use super::settings::{EngineSettings, create_storage};
 use super::shard_tasks::run_received;
+use super::state::{LogDirContents, RecoveredBrokerState};
 use super::strays::Strays;
 use super::unfinished_moves::{complete_moves, restart_moves};
 use super::wal_dirs::link_wal_dirs;
-use super::{BootError, EngineSettings};
 use crate::driver::{Driver, ShardShutdown};
 use crate::log::offset_checkpoint::LogOffsets;
 use crate::partition::append::Clock;
@@ -59,7 +60,7 @@ use crate::shard::event::{Event, Job, Open, StorageError};
 use crate::shard::log_dir_moves::MovePartition;
 use crate::shard::{RecoveredState, Shard};
 use crate::signals::{BrokerEpoch, BrokerSignals};
-use crate::storage::{Storage, StorageSettings};
+use crate::storage::Storage;
 
 const METADATA_TOPIC: &str = "__cluster_metadata";
 const QUORUM_STATE_BYTES_MAX: usize = 64 * 1024;
@@ -297,7 +298,7 @@ pub async fn run_shard(
     let registration: BoxedLocal<Result<(), BootError>> = match metadata.zip(cluster) {
         Some((metadata, member)) => {
             record_broker_epoch(&client, &settings, &broker);
-            let context = broker.join_context();
+            let context = JoinContext::new(&broker);
             Box::pin(metadata.publish_and_join(
                 Arc::clone(&settings),
                 member,
@@ -338,34 +339,6 @@ async fn run_other_shard(
     let core = Shard::new(settings.shard_settings(shard), Arc::clone(env.pool()), recovered);
     let driver = Driver::new(core, client, storage, receivers);
     driver.run(Some(Box::new(move |client| serve(client, identity)))).await
-}
-
-pub(super) fn create_storage(
-    env: &Env,
-    settings: &EngineSettings,
-    shard: ShardId,
-    recovered: &RecoveredState,
-) -> Storage {
-    let descriptors = settings.per_shard(settings.file_descriptors);
-    let settings = StorageSettings {
-        shard,
-        log_dir: Arc::from(settings.log_dir_of(shard)),
-        wal_dir: settings.wal_dir_of(shard).map(Arc::from),
-        fsync: settings.fsync,
-        was_clean: recovered.was_clean,
-        may_have_holes: recovered.may_have_holes,
-        recovery_points: Arc::clone(&recovered.recovery_points),
-        cache_bytes: settings.per_shard(settings.cache_bytes),
-        read_cache_bytes: settings.per_shard(settings.read_cache_bytes),
-    };
-    let storage = Storage::with_descriptors(env.clone(), settings, descriptors);
-    if recovered.is_from_kafka {
-        storage.take_over_from_kafka();
-    }
-    if let Some(wal_id) = recovered.wal_id {
-        storage.link_wal_volume(wal_id);
-    }
-    storage
 }
 
 /// Where the broker has its metadata from.
@@ -524,7 +497,7 @@ async fn open_metadata_log(
         Partition::new(METADATA_PARTITION, topic, Arc::clone(&dir), config, epoch, *recovered);
     log.reserve_space(METADATA_RESERVED_BYTES.get());
     // The start must not wait for space, and the next recovery finds the epoch in its batches.
-    drop(write_file(env, &dir.join(epochs::FILE_NAME), log.epochs.to_text().into()).await);
+    drop(write_file(env, &dir.join(epochs::FILE_NAME), log.epochs.to_text()).await);
     let snapshots = SnapshotSchedule::new(settings.metadata_snapshots, &loaded);
     Ok((log, new_epoch, snapshots, is_disk_full))
 }
@@ -554,12 +527,6 @@ async fn read_quorum_state(env: &Env, dir: &Path) -> Result<Option<QuorumState>,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
         Err(source) => Err(BootError::Io { path, source }),
     }
-}
-
-pub(super) async fn write_file(env: &Env, path: &Path, bytes: Bytes) -> Result<(), BootError> {
-    env.write_file_atomically(path, bytes)
-        .await
-        .map_err(|source| BootError::Io { path: path.to_owned(), source })
 }
 
 /// Registers the broker with the embedded controller. The resulting metadata image makes the shards open their partitions.

@@ -11,11 +11,12 @@ use millrace_formats::types::{LogId, TopicPartition};
 use millrace_io::Env;
 use millrace_metadata::MetadataImage;
 
-use super::partition_dirs::{read_partition_metadata, read_topic_id};
-use super::recovery::RecoveredBrokerState;
-use super::start::create_storage;
-use super::unfinished_moves::{find_directories, remove_dir, rename};
-use super::{BootError, EngineSettings};
+use super::error::BootError;
+use super::files::{
+    find_directories, list_partitions, read_partition_metadata, read_topic_id, remove_dir, rename,
+};
+use super::settings::{EngineSettings, create_storage};
+use super::state::RecoveredBrokerState;
 use crate::log::file_names::{DirectoryKind, PartitionDirectoryName};
 use crate::log::quarantine_note::{QUARANTINE_NOTE, QuarantineNote};
 use crate::shard::RecoveredState;
@@ -86,13 +87,7 @@ impl Strays<'_> {
     async fn list(&self) -> Result<Vec<(PathBuf, PartitionDirectoryName)>, BootError> {
         let (mut found, log_dirs) = (Vec::new(), &self.broker.identity.log_dirs);
         for index in (0..log_dirs.count()).filter(|index| log_dirs.id(*index).is_some()) {
-            let dir = self.settings.log_dir(index);
-            let failed = |source| BootError::Io { path: dir.to_owned(), source };
-            let entries = self.env.list_dir(dir).await.map_err(failed)?.into_iter();
-            let dirs = entries.filter(|entry| entry.is_dir);
-            found.extend(
-                dirs.filter_map(|it| Some((it.path, PartitionDirectoryName::parse(&it.name)?))),
-            );
+            found.extend(list_partitions(self.env, self.settings.log_dir(index)).await?);
         }
         Ok(found)
     }

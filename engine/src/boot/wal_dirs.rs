@@ -10,11 +10,12 @@ use millrace_base::inject_fault;
 use millrace_formats::types::Uuid;
 use millrace_io::Env;
 
-use super::old_wal::{WalFileFound, find_wal_files};
-use super::recovery::{LogDirContents, META_PROPERTIES, read_small};
+use super::error::BootError;
+use super::files::{META_PROPERTIES, read_small, write_file};
+use super::old_wal::find_wal_files;
 use super::reserved_space::{release_reserved_space, reserve_for_start};
-use super::start::write_file;
-use super::{BootError, EngineSettings};
+use super::settings::EngineSettings;
+use super::state::{LogDirContents, WalFileFound};
 use crate::log::clean_shutdown::CLEAN_SHUTDOWN;
 use crate::log::meta_properties::MetaProperties;
 use crate::log::wal_identity::{WAL_IDENTITY, WalIdentity, WalLink, WalMismatch, check_progress};
@@ -93,9 +94,8 @@ pub(super) async fn renew_link(
     let id = super::identity::new_id(env);
     let identity = WalIdentity { owner: meta.clone(), id, previous_id };
     meta.wal = Some(WalLink { path: dir.clone(), id });
-    let write = async |dir: &Path, name: &str, text: String| {
-        write_file(env, &dir.join(name), text.into()).await
-    };
+    let write =
+        async |dir: &Path, name: &str, text: String| write_file(env, &dir.join(name), text).await;
     write(dir, WAL_IDENTITY, identity.to_text()).await?;
     write(settings.log_dir(index), META_PROPERTIES, meta.to_text()).await?;
     // From here on, a copy of the log directory from the previous run is refused.

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use abort_markers::AbortMarkers;
 use blocking_file::{BlockingFile, block_on};
 use generation::begin_generation;
-use millrace_engine::boot::broker_epoch::BROKER_EPOCH;
+use millrace_engine::boot::BROKER_EPOCH;
 use millrace_engine::boot::first_release::is_first_release_checkpoints_name;
 use millrace_engine::boot::lock::DirLock;
 use millrace_engine::boot::replace_file;

@@ -7,8 +7,8 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use millrace_engine::boot::BROKER_EPOCH;
 use millrace_engine::boot::METADATA_DIR;
-use millrace_engine::boot::broker_epoch::BROKER_EPOCH;
 use millrace_engine::boot::first_release::is_first_release_file_name;
 use millrace_engine::boot::lock::RESTORE_MARKER;
 use millrace_engine::log::clean_shutdown::CLEAN_SHUTDOWN;

@@ -11,10 +11,10 @@ use millrace_formats::types::{Nanos, ShardId, TimestampMs};
 use crate::dispatch::{dispatch, real_or_simulated};
 use crate::file::{DirEntry, File, OpenMode};
 use crate::memory::{AlignedSlice, Pool, ReadTarget};
-use crate::ring::{RingEnv, RingFile};
+use crate::ring::{RingEnv, RingFile, reactor};
 use crate::shortage::Shortages;
 #[cfg(feature = "simulation")]
-use crate::sim::env::{SimEnv, SimFile};
+use crate::sim::{SimEnv, SimFile};
 use crate::wake::{Pause, Wake};
 
 real_or_simulated! {
@@ -80,7 +80,7 @@ impl Env {
     /// together, and the kernel passes writes to the device only after it has executed the others.
     pub fn submit_early(&self) {
         match self {
-            Self::Ring(it) => it.submit_early(),
+            Self::Ring(it) => reactor::submit_early(it.ring()),
             #[cfg(feature = "simulation")]
             Self::Sim(_) => {}
         }
@@ -90,7 +90,7 @@ impl Env {
     /// and a timer ends the pause. A backend may ignore this.
     pub fn defer_wake_ups(&self, pause: Pause) {
         match self {
-            Self::Ring(it) => it.defer_wake_ups(pause),
+            Self::Ring(it) => it.ring().defer_wake_ups(pause),
             #[cfg(feature = "simulation")]
             Self::Sim(_) => {}
         }
@@ -131,7 +131,7 @@ impl Env {
     /// Returns how often the shard has slept, and how many system calls it took to wait, to submit operations and to wake it.
     pub fn sleeps_and_system_calls(&self) -> (u64, u64) {
         match self {
-            Self::Ring(it) => it.sleeps_and_system_calls(),
+            Self::Ring(it) => it.ring().sleeps_and_system_calls(),
             #[cfg(feature = "simulation")]
             Self::Sim(_) => (0, 0),
         }
@@ -166,7 +166,7 @@ impl Env {
     /// Opens a file for direct I/O.
     pub async fn open(&self, path: &Path, mode: OpenMode) -> io::Result<EnvFile> {
         match self {
-            Self::Ring(it) => it.open(path, mode).await.map(EnvFile::Ring),
+            Self::Ring(it) => it.file_system().open(path, mode).await.map(EnvFile::Ring),
             #[cfg(feature = "simulation")]
             Self::Sim(it) => it.open(path, mode).await.map(EnvFile::Sim),
         }
@@ -175,36 +175,36 @@ impl Env {
     /// Reads a small file as a whole, such as a checkpoint, snapshot or index. Returns `InvalidData` if it is
     /// larger than `bytes_max`.
     pub async fn read_file(&self, path: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
-        dispatch!(self, it => it.read_file(path, bytes_max).await)
+        dispatch!(self, it => it.file_system().read_file(path, bytes_max).await)
     }
 
     /// Replaces a small file atomically and durably: writes and flushes a file with the suffix `.tmp`,
     /// renames it, and flushes the directory.
     pub async fn write_file_atomically(&self, path: &Path, bytes: Bytes) -> io::Result<()> {
-        dispatch!(self, it => it.write_file_atomically(path, bytes).await)
+        dispatch!(self, it => it.file_system().write_file_atomically(path, bytes).await)
     }
 
     /// Creates a small file, after removing any file of that name. Neither its name nor its content is durable before
     /// [`Env::sync_file_system`].
     pub async fn write_unflushed(&self, path: &Path, bytes: Bytes) -> io::Result<()> {
-        dispatch!(self, it => it.write_unflushed(path, bytes).await)
+        dispatch!(self, it => it.file_system().write_unflushed(path, bytes).await.map(drop))
     }
 
     /// Creates a directory whose parent exists. Returns false if it exists already. This is not durable before [`Env::sync_dir`].
     pub async fn create_one_dir(&self, path: &Path) -> io::Result<bool> {
-        dispatch!(self, it => it.create_one_dir(path).await)
+        dispatch!(self, it => it.file_system().create_one_dir(path).await)
     }
 
     /// Creates a directory and missing parents, durably. Succeeds if it exists already.
     pub async fn create_dir(&self, path: &Path) -> io::Result<()> {
-        dispatch!(self, it => it.create_dir(path).await)
+        dispatch!(self, it => it.file_system().create_dir(path).await)
     }
 
     /// Asks btrfs to overwrite the files that are created in a directory from now on in place, which needs no free space. Other file
     /// systems do that anyway, or cannot.
     pub async fn disable_copy_on_write(&self, dir: &Path) -> io::Result<()> {
         match self {
-            Self::Ring(it) => it.disable_copy_on_write(dir).await,
+            Self::Ring(it) => it.file_system().disable_copy_on_write(dir).await,
             #[cfg(feature = "simulation")]
             Self::Sim(_) => Ok(()),
         }
@@ -212,32 +212,32 @@ impl Env {
 
     /// Returns the entries of a directory, sorted by name.
     pub async fn list_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
-        dispatch!(self, it => it.list_dir(path).await)
+        dispatch!(self, it => it.file_system().list_dir(path).await)
     }
 
     /// Removes a file.
     pub async fn remove_file(&self, path: &Path) -> io::Result<()> {
-        dispatch!(self, it => it.remove_file(path).await)
+        dispatch!(self, it => it.file_system().remove_file(path).await)
     }
 
     /// Removes a directory with everything in it.
     pub async fn remove_dir(&self, path: &Path) -> io::Result<()> {
-        dispatch!(self, it => it.remove_dir(path).await)
+        dispatch!(self, it => it.file_system().remove_dir(path).await)
     }
 
     /// Renames a file or directory. This is not durable before [`Env::sync_dir`] of both directories.
     pub async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        dispatch!(self, it => it.rename(from, to).await)
+        dispatch!(self, it => it.file_system().rename(from, to).await)
     }
 
     /// Gives a file a second name. This is not durable before [`Env::sync_dir`] of the new name's directory.
     pub async fn link_file(&self, from: &Path, to: &Path) -> io::Result<()> {
-        dispatch!(self, it => it.link_file(from, to).await)
+        dispatch!(self, it => it.file_system().link_file(from, to).await)
     }
 
     /// Makes creations, renames and removals in a directory durable.
     pub async fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        dispatch!(self, it => it.sync_dir(path).await)
+        dispatch!(self, it => it.file_system().sync_dir(path).await)
     }
 
     /// Identifies the file system of a file or directory. Returns `None` if [`Env::sync_file_system`] is not reliable there.

@@ -1,8 +1,6 @@
 //! Bounded queues of messages between shards. A sender wakes the receiving shard only if it sleeps.
 
-use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use crossbeam_queue::ArrayQueue;
 
@@ -10,18 +8,7 @@ use crate::wake::Wake;
 
 struct Shared<T> {
     queue: ArrayQueue<T>,
-    sent: AtomicU64,
-    rejected: AtomicU64,
     waker: Arc<dyn Wake>,
-}
-
-/// Counters of a queue.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct ShardQueueStats {
-    /// Messages accepted.
-    pub sent: u64,
-    /// Messages rejected because the queue was full.
-    pub rejected: u64,
 }
 
 /// The sending end. It may be cloned.
@@ -37,12 +24,7 @@ pub fn shard_queue<T: Send>(
     waker: Arc<dyn Wake>,
 ) -> (ShardQueueSender<T>, ShardQueueReceiver<T>) {
     assert!(messages_max > 0);
-    let shared = Arc::new(Shared {
-        queue: ArrayQueue::new(messages_max),
-        sent: AtomicU64::new(0),
-        rejected: AtomicU64::new(0),
-        waker,
-    });
+    let shared = Arc::new(Shared { queue: ArrayQueue::new(messages_max), waker });
     (ShardQueueSender(Arc::clone(&shared)), ShardQueueReceiver(shared))
 }
 
@@ -63,24 +45,12 @@ impl<T> ShardQueueSender<T> {
     /// # Errors
     /// Returns the message if the queue is full.
     pub fn push(&self, message: T) -> Result<(), T> {
-        let pushed = self.0.queue.push(message);
-        let counter = if pushed.is_ok() { &self.0.sent } else { &self.0.rejected };
-        counter.fetch_add(1, Ordering::Relaxed);
-        pushed
+        self.0.queue.push(message)
     }
 
     /// Makes the receiver read the queue.
     pub fn wake_receiver(&self) {
         self.0.waker.wake();
-    }
-
-    /// Counters since the queue was created.
-    #[must_use]
-    pub fn stats(&self) -> ShardQueueStats {
-        ShardQueueStats {
-            sent: self.0.sent.load(Ordering::Relaxed),
-            rejected: self.0.rejected.load(Ordering::Relaxed),
-        }
     }
 }
 
@@ -108,30 +78,12 @@ impl<T> ShardQueueReceiver<T> {
     pub fn is_empty(&self) -> bool {
         self.0.queue.is_empty()
     }
-
-    /// Whether all senders have been dropped.
-    #[must_use]
-    pub fn is_disconnected(&self) -> bool {
-        Arc::strong_count(&self.0) == 1
-    }
-}
-
-impl<T> fmt::Debug for ShardQueueSender<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ShardQueueSender").field("len", &self.0.queue.len()).finish_non_exhaustive()
-    }
-}
-
-impl<T> fmt::Debug for ShardQueueReceiver<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ShardQueueReceiver")
-            .field("len", &self.0.queue.len())
-            .finish_non_exhaustive()
-    }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicU64, Ordering};
+
     use super::*;
 
     #[derive(Default)]
@@ -151,13 +103,9 @@ mod tests {
         assert_eq!(sender.push(2), Ok(()));
         assert_eq!(sender.try_send(3), Err(3));
         assert_eq!(wakes.0.load(Ordering::Relaxed), 1);
-        assert_eq!(sender.stats(), ShardQueueStats { sent: 2, rejected: 1 });
         assert_eq!(receiver.drain(1).collect::<Vec<_>>(), [1]);
         assert!(!receiver.is_empty());
         assert_eq!(receiver.drain(9).collect::<Vec<_>>(), [2]);
         assert_eq!(receiver.pop(), None);
-        assert!(!receiver.is_disconnected());
-        drop(sender);
-        assert!(receiver.is_disconnected());
     }
 }

@@ -118,6 +118,7 @@ impl BufferRing {
         }
     }
 
+    #[cfg(test)]
     pub(super) fn in_use(&self) -> u16 {
         self.in_use.get()
     }

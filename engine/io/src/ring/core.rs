@@ -41,21 +41,6 @@ const LOW_PRIORITY_BATCH_MAX: usize = 32;
 /// The same while the kernel has more completions pending, which may be of normal priority.
 const LOW_PRIORITY_BATCH_MIN: usize = 4;
 
-/// Counters of a shard's backend since its start.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct RingStats {
-    /// Calls of `io_uring_enter` or `epoll_wait`.
-    pub enters: u64,
-    /// Those of the calls that waited for a completion.
-    pub sleeps: u64,
-    /// Completions taken from the completion queue.
-    pub completions: u64,
-    /// Wake-ups by other threads.
-    pub wakeups: u64,
-    /// Receive buffers that hold data which has not been processed yet (a gauge, not a counter).
-    pub receive_buffers_in_use: u16,
-}
-
 /// Releases the resources of an operation whose future has been dropped.
 type OrphanHandler = Box<dyn FnOnce(Completion, &Ring)>;
 
@@ -85,8 +70,8 @@ struct State {
     /// Receives that start when wake-ups are no longer deferred, with their `user_data` and their `len_max`. One that completed at the
     /// start of a pause would leave all later data in the socket for another pause.
     held_receives: Vec<(u64, RawFd, u32)>,
-    /// `enters` and `receive_buffers_in_use` are counted elsewhere.
-    stats: RingStats,
+    /// Calls of `io_uring_enter` or `epoll_wait` that waited for a completion.
+    sleeps: u64,
 }
 
 struct Inner {
@@ -152,7 +137,7 @@ impl Ring {
                 reaped: Vec::with_capacity(REAP_BATCH),
                 low_priority: VecDeque::new(),
                 held_receives: Vec::new(),
-                stats: RingStats::default(),
+                sleeps: 0,
             }),
             buffers,
             timers: Timers::new(),
@@ -222,15 +207,10 @@ impl Ring {
         self.0.shortages.retry(self, operation).await
     }
 
-    /// Counters since the start.
-    #[must_use]
-    pub fn stats(&self) -> RingStats {
+    /// See [`crate::Env::sleeps_and_system_calls`].
+    pub(crate) fn sleeps_and_system_calls(&self) -> (u64, u64) {
         let state = self.0.state.borrow();
-        RingStats {
-            enters: state.queues.enters(),
-            receive_buffers_in_use: self.0.buffers.in_use(),
-            ..state.stats
-        }
+        (state.sleeps, state.queues.enters() + self.waker().eventfd_writes())
     }
 
     /// Number of operations submitted and not completed.
@@ -254,7 +234,7 @@ impl Ring {
     }
 
     /// See [`crate::Env::defer_wake_ups`]. A pause is never extended, so that held receives also start on a busy shard.
-    pub(super) fn defer_wake_ups(&self, pause: Pause) {
+    pub(crate) fn defer_wake_ups(&self, pause: Pause) {
         if self.backend() == Backend::IoUring {
             let sooner = |earlier: &Pause| earlier.until <= pause.until;
             self.0.pause.update(|earlier| earlier.filter(sooner).or(Some(pause)));
@@ -267,10 +247,6 @@ impl Ring {
 
     pub(super) fn is_stopping(&self) -> bool {
         self.0.stopping.get()
-    }
-
-    pub(super) fn count_wakeup(&self) {
-        self.0.state.borrow_mut().stats.wakeups += 1;
     }
 
     /// Queues an operation and returns its `user_data`. The caller must end it with
@@ -401,7 +377,7 @@ impl Ring {
     pub(super) fn enter(&self, wait: WaitMode) -> io::Result<()> {
         let mut state = self.0.state.borrow_mut();
         if wait != WaitMode::NoWait {
-            state.stats.sleeps += 1;
+            state.sleeps += 1;
         }
         state.queues.enter(wait, &self.0.buffers)
     }
@@ -428,9 +404,7 @@ impl Ring {
                     self.0.state.borrow_mut().low_priority.push_back((index, completion));
                 }
             }
-            let mut state = self.0.state.borrow_mut();
-            state.reaped = reaped;
-            state.stats.completions += count as u64;
+            self.0.state.borrow_mut().reaped = reaped;
             if count < REAP_BATCH {
                 break;
             }

@@ -7,7 +7,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use bytes::Bytes;
 use millrace_formats::types::{Nanos, ShardId, TimestampMs};
 
 use super::blocking::{BlockingThread, ThreadPriority};
@@ -15,15 +14,14 @@ use super::core::Ring;
 use super::file::RingFile;
 use super::file_system::FileSystem;
 use super::options::RingOptions;
-use super::reactor::{spawn, submit_early};
+use super::reactor::spawn;
 use super::waiting::WaitingThreads;
 use super::{sys, whole_flush};
 use crate::clock::monotonic;
-use crate::file::{DirEntry, OpenMode};
 use crate::memory::Pool;
 use crate::shortage::Shortages;
 use crate::timers::Sleep;
-use crate::wake::{Pause, Wake};
+use crate::wake::Wake;
 
 struct Inner {
     shard: ShardId,
@@ -94,9 +92,7 @@ impl RingEnv {
     ) -> io::Result<T> {
         self.0.waiting.run(job).await
     }
-}
 
-impl RingEnv {
     pub(crate) fn now(&self) -> Nanos {
         monotonic()
     }
@@ -109,14 +105,6 @@ impl RingEnv {
 
     pub(crate) fn random(&self) -> u64 {
         sys::random()
-    }
-
-    pub(crate) fn submit_early(&self) {
-        submit_early(self.ring());
-    }
-
-    pub(crate) fn defer_wake_ups(&self, pause: Pause) {
-        self.0.ring.defer_wake_ups(pause);
     }
 
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + 'static) {
@@ -149,11 +137,6 @@ impl RingEnv {
         self.0.ring.shortages()
     }
 
-    pub(crate) fn sleeps_and_system_calls(&self) -> (u64, u64) {
-        let stats = self.0.ring.stats();
-        (stats.sleeps, stats.enters + self.0.ring.waker().eventfd_writes())
-    }
-
     pub(crate) fn waker(&self) -> Arc<dyn Wake> {
         Arc::clone(self.0.ring.waker()) as Arc<dyn Wake>
     }
@@ -166,56 +149,8 @@ impl RingEnv {
         self.0.ring.notify().wait().await;
     }
 
-    pub(crate) async fn open(&self, path: &Path, mode: OpenMode) -> io::Result<RingFile> {
-        self.0.file_system.open(path, mode).await
-    }
-
-    pub(crate) async fn read_file(&self, path: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
-        self.0.file_system.read_file(path, bytes_max).await
-    }
-
-    pub(crate) async fn write_file_atomically(&self, path: &Path, bytes: Bytes) -> io::Result<()> {
-        self.0.file_system.write_file_atomically(path, bytes).await
-    }
-
-    pub(crate) async fn write_unflushed(&self, path: &Path, bytes: Bytes) -> io::Result<()> {
-        self.0.file_system.write_unflushed(path, bytes).await.map(drop)
-    }
-
-    pub(crate) async fn create_one_dir(&self, path: &Path) -> io::Result<bool> {
-        self.0.file_system.create_one_dir(path).await
-    }
-
-    pub(crate) async fn create_dir(&self, path: &Path) -> io::Result<()> {
-        self.0.file_system.create_dir(path).await
-    }
-
-    pub(crate) async fn disable_copy_on_write(&self, dir: &Path) -> io::Result<()> {
-        self.0.file_system.disable_copy_on_write(dir).await
-    }
-
-    pub(crate) async fn list_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
-        self.0.file_system.list_dir(path).await
-    }
-
-    pub(crate) async fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.0.file_system.remove_file(path).await
-    }
-
-    pub(crate) async fn remove_dir(&self, path: &Path) -> io::Result<()> {
-        self.0.file_system.remove_dir(path).await
-    }
-
-    pub(crate) async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.0.file_system.rename(from, to).await
-    }
-
-    pub(crate) async fn link_file(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.0.file_system.link_file(from, to).await
-    }
-
-    pub(crate) async fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.0.file_system.sync_dir(path).await
+    pub(crate) fn file_system(&self) -> &FileSystem {
+        &self.0.file_system
     }
 
     pub(crate) async fn flushable_file_system(&self, path: &Path) -> io::Result<Option<u64>> {
@@ -227,11 +162,5 @@ impl RingEnv {
         self.0.whole_flushes.start()?;
         let file = self.0.ring.retry(async || file.file().try_clone()).await?;
         self.0.whole_flushes.run(move || whole_flush::flush(&file)).await?
-    }
-}
-
-impl std::fmt::Debug for RingEnv {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("RingEnv").field("shard", &self.0.shard).finish_non_exhaustive()
     }
 }

@@ -5,7 +5,6 @@
 use std::cell::Cell;
 use std::io;
 use std::ops::Range;
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -305,10 +304,4 @@ fn written_end(file: &std::fs::File) -> io::Result<u64> {
         end = seek(file, SeekFrom::Hole(data))?;
     }
     Ok(end)
-}
-
-impl std::fmt::Debug for RingFile {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("RingFile").field("fd", &self.file().as_raw_fd()).finish_non_exhaustive()
-    }
 }

@@ -39,14 +39,6 @@ pub struct DirectIoUnsupported {
     pub path: PathBuf,
 }
 
-impl DirectIoUnsupported {
-    /// Whether `error` was caused by this.
-    #[must_use]
-    pub fn is_cause(error: &io::Error) -> bool {
-        error.get_ref().is_some_and(|inner| inner.is::<Self>())
-    }
-}
-
 /// The path of an open operation. If the future is dropped, the descriptor is closed.
 struct OpenPayload {
     _path: CString,
@@ -199,7 +191,7 @@ impl FileSystem {
     }
 
     /// Creates a small file, and returns it.
-    pub(super) async fn write_unflushed(
+    pub(crate) async fn write_unflushed(
         &self,
         path: &Path,
         content: Bytes,
@@ -266,7 +258,7 @@ impl FileSystem {
     }
 
     /// Returns false if the directory exists already.
-    pub(super) async fn create_one_dir(&self, path: &Path) -> io::Result<bool> {
+    pub(crate) async fn create_one_dir(&self, path: &Path) -> io::Result<bool> {
         let create = async || {
             let name = c_path(path)?;
             let operation = FileOperation::CreateDir { path: name.as_ptr(), mode: DIR_MODE };
@@ -345,7 +337,7 @@ impl FileSystem {
     }
 
     /// Gives a file a second name.
-    pub(super) async fn link_file(&self, from: &Path, to: &Path) -> io::Result<()> {
+    pub(crate) async fn link_file(&self, from: &Path, to: &Path) -> io::Result<()> {
         let link = async || {
             let (from, to) = (from.to_owned(), to.to_owned());
             self.blocking.run(move || std::fs::hard_link(from, to)).await?

@@ -8,7 +8,7 @@
 //!   calls without an operation. `sys`: direct system calls. `file_lock`: locks that outlast all operations.
 //! * `reactor`: the task that submits operations, delivers completions and sleeps. Other tasks only queue
 //!   operations; the reactor submits those of one event-loop iteration with a single system call.
-//! * `env`, `network`: the `Env` that the rest of the engine uses.
+//! * `env`: the `Env` that the rest of the engine uses.
 //!
 //! Memory that the kernel reads or writes belongs to the operation until it has completed. If the future is
 //! dropped earlier, the operation is orphaned and the ring keeps the memory.
@@ -42,10 +42,9 @@ mod wake;
 mod whole_flush;
 
 pub use self::buffered::uses_buffered_files;
-pub use self::core::{Ring, RingStats};
+pub use self::core::Ring;
 pub use self::env::RingEnv;
 pub use self::file::RingFile;
-pub use self::file_system::DirectIoUnsupported;
 pub use self::listener::Listener;
 pub use self::options::RingOptions;
 pub use self::queues::Backend;

@@ -46,7 +46,7 @@ pub(super) fn spawn(ring: &Ring, task: impl Future<Output = ()> + 'static) {
 }
 
 /// Submits queued operations as soon as the tasks that are runnable now have run. File threads need no submission.
-pub(super) fn submit_early(ring: &Ring) {
+pub(crate) fn submit_early(ring: &Ring) {
     if ring.backend() == Backend::Epoll {
         return;
     }
@@ -81,7 +81,6 @@ async fn run_reactor(ring: Ring) {
         }
         let mut busy = !idle || ring.has_low_priority_completions();
         if ring.waker().take_pending_wake() {
-            ring.count_wakeup();
             ring.notify().raise();
             busy = true;
         }

@@ -21,7 +21,7 @@ use super::receive::{ReceiveHalf, ReceivedBytes};
 use super::send::SendHalf;
 use super::sys;
 use crate::clock::monotonic;
-use crate::network::SocketOptions;
+use crate::network::{SocketOptions, StreamSocket};
 
 impl Payload for Box<SockAddr> {}
 
@@ -38,12 +38,6 @@ struct Connection {
 pub struct Stream(Rc<Connection>);
 
 impl Stream {
-    pub(crate) fn configure(&self, options: SocketOptions) -> io::Result<()> {
-        self.set_nodelay(true)?;
-        options.send_buffer_bytes.map_or(Ok(()), |bytes| self.set_send_buffer_bytes(bytes))?;
-        options.receive_buffer_bytes.map_or(Ok(()), |bytes| self.set_receive_buffer_bytes(bytes))
-    }
-
     pub(super) fn from_accepted(ring: &Ring, socket: TcpStream) -> Self {
         Self::new(ring, Descriptor::new(socket, ring, Close::Soon), Some(monotonic()))
     }
@@ -94,116 +88,62 @@ impl Stream {
         self.socket().local_addr().expect("a connected socket")
     }
 
+    #[cfg(test)]
+    pub(super) fn recv(&self) -> impl Future<Output = io::Result<ReceivedBytes>> {
+        self.recv_up_to(u32::MAX)
+    }
+
     fn socket(&self) -> &TcpStream {
         &self.0.socket
     }
+}
 
-    /// The peer's address, or `None` if the peer had already disconnected when the connection was accepted.
-    #[must_use]
-    pub fn peer_addr(&self) -> Option<SocketAddr> {
+impl StreamSocket for Stream {
+    type Received = ReceivedBytes;
+
+    fn configure(&self, options: SocketOptions) -> io::Result<()> {
+        self.socket().set_nodelay(true)?;
+        // The kernel doubles both sizes.
+        let (socket, size) = (SockRef::from(self.socket()), |it: i32| it.cast_unsigned() as usize);
+        options.send_buffer_bytes.map_or(Ok(()), |it| socket.set_send_buffer_size(size(it)))?;
+        options.receive_buffer_bytes.map_or(Ok(()), |it| socket.set_recv_buffer_size(size(it)))
+    }
+
+    fn peer_addr(&self) -> Option<SocketAddr> {
         self.0.peer
     }
 
-    /// Sets `TCP_NODELAY`, which disables Nagle's algorithm.
-    ///
-    /// # Errors
-    /// The error of `setsockopt(2)`.
-    pub fn set_nodelay(&self, nodelay: bool) -> io::Result<()> {
-        self.socket().set_nodelay(nodelay)
-    }
-
-    /// Sets the size of the socket's send buffer in bytes (`SO_SNDBUF`). The kernel doubles the value.
-    ///
-    /// # Errors
-    /// The error of `setsockopt(2)`.
-    pub fn set_send_buffer_bytes(&self, bytes: i32) -> io::Result<()> {
-        SockRef::from(self.socket()).set_send_buffer_size(bytes.cast_unsigned() as usize)
-    }
-
-    /// Sets the size of the socket's receive buffer in bytes (`SO_RCVBUF`). The kernel doubles the value.
-    ///
-    /// # Errors
-    /// The error of `setsockopt(2)`.
-    pub fn set_receive_buffer_bytes(&self, bytes: i32) -> io::Result<()> {
-        SockRef::from(self.socket()).set_recv_buffer_size(bytes.cast_unsigned() as usize)
-    }
-
-    /// Number of sent bytes that the peer's kernel has acknowledged so far (`tcpi_bytes_acked`). It stops
-    /// growing soon after the peer stops reading.
-    ///
-    /// # Errors
-    /// The error of `getsockopt(2)`.
-    pub fn acknowledged_bytes(&self) -> io::Result<u64> {
+    fn acknowledged_bytes(&self) -> io::Result<u64> {
         sys::tcp_info(self.socket()).map(|info| info.tcpi_bytes_acked)
     }
 
-    pub(crate) fn arrived_bytes(&self) -> io::Result<u64> {
+    fn arrived_bytes(&self) -> io::Result<u64> {
         sys::tcp_info(self.socket()).map(|info| info.tcpi_bytes_received)
     }
 
-    /// Number of bytes in the socket's receive buffer.
-    ///
-    /// # Errors
-    /// The error of `ioctl(2)`.
-    pub fn unread_bytes(&self) -> io::Result<usize> {
+    fn unread_bytes(&self) -> io::Result<usize> {
         Ok(usize::try_from(ioctl_fionread(self.socket())?).unwrap_or(usize::MAX))
     }
 
-    /// Whether the peer's kernel has acknowledged all sent bytes.
-    ///
-    /// # Errors
-    /// The error of `getsockopt(2)`.
-    pub fn is_all_acknowledged(&self) -> io::Result<bool> {
+    fn is_all_acknowledged(&self) -> io::Result<bool> {
         let info = sys::tcp_info(self.socket())?;
         Ok(info.tcpi_unacked == 0 && info.tcpi_notsent_bytes == 0)
     }
 
-    /// Shuts down one or both directions. Transfers in progress end.
-    ///
-    /// # Errors
-    /// The error of `shutdown(2)`; `NotConnected` if the peer has already closed the connection.
-    pub fn shutdown(&self, how: Shutdown) -> io::Result<()> {
+    fn shutdown(&self, how: Shutdown) -> io::Result<()> {
         self.socket().shutdown(how)
     }
 
-    /// Resets the connection: data that the peer has not received yet is discarded, and does not occupy
-    /// kernel memory any longer.
-    ///
-    /// # Errors
-    /// The error of `shutdown(2)`; `NotConnected` if the peer has already closed the connection.
-    pub fn abort(&self) -> io::Result<()> {
+    fn abort(&self) -> io::Result<()> {
         SockRef::from(self.socket()).set_linger(Some(Duration::ZERO))?;
         self.shutdown(Shutdown::Both)
     }
 
-    /// Waits for data. No data is lost if the future is dropped. Only one task may receive at a time.
-    ///
-    /// # Errors
-    /// The error of `recv(2)`, for example `ConnectionReset`.
-    pub fn recv(&self) -> impl Future<Output = io::Result<ReceivedBytes>> {
-        self.recv_up_to(u32::MAX)
-    }
-
-    /// Like [`Stream::recv`], but receives at most `len_max` bytes, which must not be 0. The rest stays in the socket.
-    ///
-    /// # Errors
-    /// The same as for [`Stream::recv`].
-    pub fn recv_up_to(&self, len_max: u32) -> impl Future<Output = io::Result<ReceivedBytes>> {
+    fn recv_up_to(&self, len_max: u32) -> impl Future<Output = io::Result<ReceivedBytes>> {
         self.0.receive.recv(len_max)
     }
 
-    /// Appends received data to `bytes`, without exceeding its capacity: at least `len_min` bytes (0 means
-    /// whatever arrives first), fewer only if the peer closes the connection. Returns the buffer and the
-    /// number of bytes appended, 0 at the end of the stream.
-    ///
-    /// If the future is dropped before it ends, the connection cannot receive any more.
-    ///
-    /// # Errors
-    /// The error of `recv(2)`, for example `ConnectionReset`.
-    ///
-    /// # Panics
-    /// If the spare capacity of `bytes` is 0 or less than `len_min`.
-    pub fn recv_into(
+    fn recv_into(
         &self,
         bytes: BytesMut,
         len_min: usize,
@@ -211,13 +151,7 @@ impl Stream {
         self.0.receive.recv_into(bytes, len_min)
     }
 
-    /// Sends all parts in order. Only one task may send at a time.
-    ///
-    /// If the future is dropped before it ends, the connection cannot send any more.
-    ///
-    /// # Errors
-    /// The error of `sendmsg(2)`, for example `BrokenPipe`. Some of the data may have been sent.
-    pub fn send(&self, parts: Vec<Bytes>) -> impl Future<Output = io::Result<()>> {
+    fn send(&self, parts: Vec<Bytes>) -> impl Future<Output = io::Result<()>> {
         self.0.send.send(parts)
     }
 }

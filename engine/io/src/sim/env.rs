@@ -57,36 +57,6 @@ fn fault_result(fault: Option<Fault>) -> io::Result<()> {
     }
 }
 
-/// The [`Env`](crate::Env) of one simulated shard.
-#[derive(Clone)]
-pub struct SimEnv {
-    world: Rc<World>,
-    shard: Rc<SimShard>,
-}
-
-impl SimEnv {
-    pub(super) fn new(world: Rc<World>, shard: Rc<SimShard>) -> Self {
-        Self { world, shard }
-    }
-
-    /// The shard's index.
-    #[must_use]
-    pub fn shard(&self) -> ShardId {
-        self.shard.id
-    }
-
-    /// Returns the files in which a fault made a write or a flush fail since the machine was started.
-    #[must_use]
-    pub fn failed_files(&self) -> Vec<PathBuf> {
-        self.world.failed_files.borrow().clone()
-    }
-
-    /// Makes the next operation of a kind fail, whatever its path.
-    pub fn fail_next(&self, kind: OpKind, fault: Fault) {
-        self.world.faults.borrow_mut().add(FaultRule::Next(kind, String::new(), fault));
-    }
-}
-
 /// Starts an operation and waits for it. It completes even if the future is dropped.
 async fn run_op<T: 'static>(
     world: &Rc<World>,
@@ -307,7 +277,35 @@ impl File for SimFile {
     }
 }
 
+/// The [`Env`](crate::Env) of one simulated shard.
+#[derive(Clone)]
+pub struct SimEnv {
+    world: Rc<World>,
+    shard: Rc<SimShard>,
+}
+
 impl SimEnv {
+    pub(super) fn new(world: Rc<World>, shard: Rc<SimShard>) -> Self {
+        Self { world, shard }
+    }
+
+    /// The shard's index.
+    #[must_use]
+    pub fn shard(&self) -> ShardId {
+        self.shard.id
+    }
+
+    /// Returns the files in which a fault made a write or a flush fail since the machine was started.
+    #[must_use]
+    pub fn failed_files(&self) -> Vec<PathBuf> {
+        self.world.failed_files.borrow().clone()
+    }
+
+    /// Makes the next operation of a kind fail, whatever its path.
+    pub fn fail_next(&self, kind: OpKind, fault: Fault) {
+        self.world.faults.borrow_mut().add(FaultRule::Next(kind, String::new(), fault));
+    }
+
     async fn descriptor(&self) -> io::Result<Descriptor> {
         self.shard.shortages.retry(&self.world, async || self.world.descriptors.allocate()).await
     }
@@ -332,7 +330,7 @@ impl SimEnv {
         Ok(SimFile { handle, writable })
     }
 
-    async fn create_small_file(&self, path: &Path, bytes: Bytes) -> io::Result<SimFile> {
+    pub(crate) async fn write_unflushed(&self, path: &Path, bytes: Bytes) -> io::Result<SimFile> {
         let file = match self.open_file(path, true, true).await {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
                 self.remove_file(path).await?;
@@ -343,9 +341,7 @@ impl SimEnv {
         file.submit_edit(OpKind::Write, Edit::Write(0, bytes)).await?;
         Ok(file)
     }
-}
 
-impl SimEnv {
     pub(crate) fn listen(&self, address: SocketAddr) -> io::Result<SimListener> {
         self.world.interface.borrow().listen(address)
     }
@@ -354,9 +350,7 @@ impl SimEnv {
         let interface = Rc::clone(&self.world.interface.borrow());
         interface.connect(address).await
     }
-}
 
-impl SimEnv {
     pub(crate) fn now(&self) -> Nanos {
         self.world.time()
     }
@@ -417,6 +411,10 @@ impl SimEnv {
         self.now() < self.shard.messages_delayed_until.get()
     }
 
+    pub(crate) const fn file_system(&self) -> &Self {
+        self
+    }
+
     pub(crate) async fn open(&self, path: &Path, mode: OpenMode) -> io::Result<SimFile> {
         let (create, writable) = match mode {
             OpenMode::ReadWrite => (false, true),
@@ -438,13 +436,9 @@ impl SimEnv {
 
     pub(crate) async fn write_file_atomically(&self, path: &Path, bytes: Bytes) -> io::Result<()> {
         let temporary = temporary_path(path);
-        self.create_small_file(&temporary, bytes).await?.sync_data().await?;
+        self.write_unflushed(&temporary, bytes).await?.sync_data().await?;
         self.rename(&temporary, path).await?;
         self.sync_dir(path.parent().unwrap_or(path)).await
-    }
-
-    pub(crate) async fn write_unflushed(&self, path: &Path, bytes: Bytes) -> io::Result<()> {
-        self.create_small_file(path, bytes).await.map(drop)
     }
 
     pub(crate) async fn create_one_dir(&self, path: &Path) -> io::Result<bool> {
@@ -523,17 +517,5 @@ impl SimEnv {
             world.disk.borrow_mut().sync_tree(path.parent().unwrap_or(path), mark)
         };
         run_simple_op(&self.world, OpKind::Sync, &file.handle.path, work).await
-    }
-}
-
-impl std::fmt::Debug for SimEnv {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("SimEnv").field("shard", &self.shard.id).finish_non_exhaustive()
-    }
-}
-
-impl std::fmt::Debug for SimFile {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("SimFile").field("path", &self.handle.path).finish_non_exhaustive()
     }
 }

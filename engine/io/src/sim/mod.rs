@@ -32,7 +32,7 @@
 
 mod descriptors;
 mod disk;
-pub(crate) mod env;
+mod env;
 mod fault;
 mod hash;
 mod machine;

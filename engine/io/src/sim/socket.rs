@@ -378,15 +378,3 @@ impl Drop for DetachedStream {
         drop(self.take());
     }
 }
-
-impl std::fmt::Debug for SimListener {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("SimListener").field("address", &self.0.address).finish_non_exhaustive()
-    }
-}
-
-impl std::fmt::Debug for SimStream {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("SimStream").field("peer", &self.peer).finish_non_exhaustive()
-    }
-}

@@ -13,7 +13,8 @@ use millrace_base::limits::BLOCK_BYTES;
 use super::{TIMEOUT_MS, in_directory, is_idle, latch, on_shard, small_ring, wait_until};
 use crate::backend::Backend;
 use crate::memory::{AlignedSlice, Pool};
-use crate::ring::{DirectIoUnsupported, uses_buffered_files};
+use crate::ring::file_system::DirectIoUnsupported;
+use crate::ring::uses_buffered_files;
 use crate::{File, OpenMode};
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
@@ -96,10 +97,10 @@ fn file_system_without_direct_io_and_flushes_is_reported() {
     on_shard(small_ring(), async |env| {
         let path = PathBuf::from("/proc/version");
         let error = env.open(&path, OpenMode::ReadOnly).await.map(drop).unwrap_err();
-        assert!(DirectIoUnsupported::is_cause(&error), "{error}");
+        assert!(error.get_ref().is_some_and(|it| it.is::<DirectIoUnsupported>()), "{error}");
         assert!(error.to_string().contains("ext4"));
         let error = env.open(&path.join("none"), OpenMode::ReadOnly).await.map(drop).unwrap_err();
-        assert!(!DirectIoUnsupported::is_cause(&error));
+        assert!(!error.get_ref().is_some_and(|it| it.is::<DirectIoUnsupported>()));
     });
 }
 

@@ -12,6 +12,7 @@ use super::{
 };
 use crate::backend::Backend;
 use crate::host_check::StartError;
+use crate::network::StreamSocket;
 use crate::ring::{Listener, RingWaker, Stream};
 use crate::runtime::{Runtime, ShardSpec};
 use crate::shard_queue::shard_queue;
@@ -66,7 +67,7 @@ fn deferred_wake_ups_arrive_at_the_end_of_the_pause_and_timers_before_it() {
 
         let end = env.now().plus_ms(100);
         env.defer_wake_ups(Pause { until: end, is_fixed: true });
-        let sleeps = env.ring().stats().sleeps;
+        let sleeps = env.sleeps_and_system_calls().0;
         let waker = Arc::clone(env.ring().waker());
         let wake = move || {
             std::thread::park_timeout(std::time::Duration::from_millis(10));
@@ -76,7 +77,7 @@ fn deferred_wake_ups_arrive_at_the_end_of_the_pause_and_timers_before_it() {
         env.notified().await;
         thread.join().unwrap();
         // On a busy machine, the wake-up can come before the shard has started to sleep.
-        assert!(env.now() >= end || env.ring().stats().sleeps == sleeps);
+        assert!(env.now() >= end || env.sleeps_and_system_calls().0 == sleeps);
     });
 }
 
@@ -196,9 +197,9 @@ fn idle_shard_uses_no_cpu_time() {
         env.spawn(async move { other.sleep_until(other.now().plus_ms(3_600_000)).await });
         assert!(poll_once(stream.recv()).await.is_none());
         submit_all(&env).await;
-        let (cpu, sleeps) = (thread_cpu(), env.ring().stats().sleeps);
+        let (cpu, sleeps) = (thread_cpu(), env.sleeps_and_system_calls().0);
         pause(&env, 250).await;
-        let (cpu, sleeps) = (thread_cpu() - cpu, env.ring().stats().sleeps - sleeps);
+        let (cpu, sleeps) = (thread_cpu() - cpu, env.sleeps_and_system_calls().0 - sleeps);
         assert!(cpu < 5_000_000, "an idle quarter of a second took {cpu} ns of CPU time");
         assert!(sleeps <= 3, "{sleeps} sleeps in an idle quarter of a second");
     });

@@ -13,6 +13,7 @@ use super::{
     wait_until,
 };
 use crate::backend::Backend;
+use crate::network::{SocketOptions, StreamSocket};
 use crate::ring::{Listener, Stream};
 use crate::{Env, Pause};
 
@@ -98,7 +99,7 @@ fn connection_is_closed_although_its_receive_waits_for_a_pause() {
 /// Sends `total` bytes in several parts and checks that they come back.
 async fn check_echo(env: &Env, address: SocketAddr, seed: usize, total: usize) {
     let stream = Stream::connect(env.ring(), address).await.unwrap();
-    stream.set_nodelay(true).unwrap();
+    stream.configure(SocketOptions::default()).unwrap();
     let data: Bytes = (0..total).map(|i| ((i * 31 + seed) >> 3) as u8).collect::<Vec<_>>().into();
     let parts: Vec<Bytes> = data.chunks(total / 5 + 1).map(|part| data.slice_ref(part)).collect();
     let sender = stream.clone();

@@ -75,25 +75,6 @@ pub fn unsupported_features(image: &MetadataImage) -> Vec<String> {
     found.map(|(name, level)| format!("{name}={level}")).collect()
 }
 
-/// The identity of a newly formatted node, for `meta.properties`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct NodeIdentity {
-    /// `cluster.id`.
-    pub cluster_id: Uuid,
-    /// `node.id`.
-    pub node_id: NodeId,
-    /// `directory.id` of the log directory.
-    pub directory_id: Uuid,
-}
-
-impl NodeIdentity {
-    /// Creates the identity of the first node of a new cluster.
-    #[must_use]
-    pub fn new(node_id: NodeId, random: &mut dyn FnMut() -> u128) -> Self {
-        Self { cluster_id: random_uuid(random), node_id, directory_id: random_uuid(random) }
-    }
-}
-
 /// Creates a random id that Kafka does not reserve.
 #[must_use]
 pub fn random_uuid(random: &mut dyn FnMut() -> u128) -> Uuid {

@@ -471,14 +471,6 @@ impl TopicConfig {
         if errors.is_empty() { Ok(config) } else { Err(errors) }
     }
 
-    /// All settings with their values, except internal ones.
-    pub fn entries(&self) -> impl Iterator<Item = (&'static TopicConfigDef, ConfigValue)> + '_ {
-        DEFINITIONS
-            .iter()
-            .filter(|def| !def.internal)
-            .filter_map(|def| self.get(def.name).map(|value| (def, value)))
-    }
-
     /// The age in milliseconds at which a segment is closed. Only closed segments are compacted.
     #[must_use]
     pub fn segment_ms_max(&self) -> i64 {

@@ -52,14 +52,6 @@ pub fn validate_topic_name(name: &str) -> Result<(), TopicNameError> {
     Ok(())
 }
 
-/// Whether two topic names differ at most in `.` and `_`, which metric names cannot tell apart.
-/// Equal names collide too.
-#[must_use]
-pub fn topic_names_collide(a: &str, b: &str) -> bool {
-    let unified = |byte: u8| if byte == b'.' { b'_' } else { byte };
-    a.len() == b.len() && a.bytes().map(unified).eq(b.bytes().map(unified))
-}
-
 /// Whether only coordinators write to the topic.
 #[must_use]
 pub fn is_internal_topic(name: &str) -> bool {
@@ -281,9 +273,6 @@ mod tests {
         ] {
             assert_eq!(validate_topic_name(bad), Err(error), "{bad:?}");
         }
-        assert!(topic_names_collide("a.b", "a_b"));
-        assert!(topic_names_collide("a", "a"));
-        assert!(!topic_names_collide("a.b", "a-b"));
         assert!(is_internal_topic("__consumer_offsets"));
         assert!(!is_internal_topic(METADATA_TOPIC));
     }

@@ -406,15 +406,6 @@ fn candidate_size(bytes: &[u8]) -> usize {
     usize::try_from(length).unwrap_or_default().saturating_add(PREFIX_BYTES)
 }
 
-/// Whether nothing valid follows in `rest`, the bytes from the damaged place to the file's end:
-/// [`DamageProbe`] for bytes that are all at hand.
-#[must_use]
-pub fn is_torn_tail(rest: &[u8], offset_min: Offset, batch_bytes_max: usize) -> bool {
-    let mut probe = CorruptionProbe::new(offset_min, 0, batch_bytes_max);
-    probe.feed(rest);
-    probe.finish() == CorruptionKind::Tail
-}
-
 #[cfg(test)]
 #[path = "scan_tests.rs"]
 mod tests;

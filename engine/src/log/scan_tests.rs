@@ -164,7 +164,9 @@ fn a_batch_inside_a_torn_record_of_another_log_is_no_damage() {
     let bytes = [&good[..], &outer[..outer.len() - 2]].concat();
     let (_, end) = scan(rules(1_000), &bytes, 4_096);
     assert_eq!(end.stop, StopReason::TornBatch);
-    assert!(is_torn_tail(&bytes[end.position as usize..], end.next_offset, MAX));
+    let mut probe = CorruptionProbe::new(end.next_offset, 0, MAX);
+    probe.feed(&bytes[end.position as usize..]);
+    assert_eq!(probe.finish(), CorruptionKind::Tail);
 }
 
 #[test]

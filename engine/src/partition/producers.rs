@@ -508,12 +508,6 @@ impl ProducerStates {
         }
     }
 
-    /// The last stable offset: the end of what `read_committed` consumers may read.
-    #[must_use]
-    pub fn last_stable_offset(&self, high_watermark: Offset) -> Offset {
-        self.first_unstable_offset().map_or(high_watermark, |first| first.min(high_watermark))
-    }
-
     /// Removes ended transactions whose marker is below the high watermark, or below a log start offset that has
     /// moved.
     pub fn advance(&mut self, high_watermark: Offset) {

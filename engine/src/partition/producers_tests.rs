@@ -138,7 +138,7 @@ fn batches_without_a_producer_leave_no_trace() {
 #[test]
 fn a_transaction_bounds_what_is_stable() {
     let mut p = ProducerStates::default();
-    assert_eq!(p.last_stable_offset(10), 10);
+    assert_eq!(p.first_unstable_offset(), None);
     append(&mut p, &transactional(1, 0, 0, 5), 10).unwrap();
     append(&mut p, &transactional(2, 0, 0, 5), 15).unwrap();
     append(&mut p, &transactional(1, 0, 5, 5), 20).unwrap();
@@ -158,11 +158,11 @@ fn a_transaction_bounds_what_is_stable() {
     p.advance(25);
     assert_eq!(p.first_unstable_offset(), Some(10));
     p.advance(26);
-    assert_eq!((p.first_unstable_offset(), p.last_stable_offset(26)), (Some(15), 15));
+    assert_eq!(p.first_unstable_offset(), Some(15));
     let ended = p.end_transaction(&marker(2, 0), end(true, 4), 26, 1_000).unwrap();
     assert_eq!((ended.aborted, ended.last_stable_offset), (false, 27));
     p.advance(27);
-    assert_eq!(p.last_stable_offset(27), 27);
+    assert_eq!(p.first_unstable_offset(), None);
     // An empty transaction leaves nothing to tell.
     assert_eq!(p.end_transaction(&marker(2, 0), end(true, 4), 27, 1_000), None);
     // The sequence continues after the end marker in the same epoch, and starts again in another.

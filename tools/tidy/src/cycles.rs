@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::imports::imports;
 use crate::modules::Module;
-use crate::tokens::Token;
+use crate::tokens::without_tests;
 use crate::tree::SourceTree;
 
 /// A pool hands out buffers, which return themselves to it.
@@ -22,19 +23,21 @@ pub fn import_cycles(
     let in_scope = |path: &str| {
         scopes.iter().any(|scope| path.starts_with(scope)) && !path.starts_with(EXEMPT)
     };
-    let mut paths: BTreeMap<(&str, &[String]), &str> = BTreeMap::new();
-    for (path, module) in modules.iter().filter(|(path, _)| in_scope(path)) {
-        paths.insert((&module.root, &module.names), path);
-    }
+    let files: BTreeMap<_, _> =
+        modules.iter().map(|(path, it)| ((&it.root, it.names.join("::")), path.as_str())).collect();
     let mut graph = ImportGraph::new();
     for source in tree.sources.iter().filter(|source| in_scope(&source.path)) {
-        let Some(module) = modules.get(&source.path) else { continue };
-        let imported = imported_paths(&source.tokens, &module.names)
-            .into_iter()
-            .filter_map(|names| find_module(&paths, &module.root, &names))
-            .filter(|path| *path != source.path)
-            .collect();
-        graph.insert(&source.path, imported);
+        let Some(Module { root, names }) = modules.get(&source.path) else { continue };
+        for (_, path) in imports(&without_tests(&source.tokens), names) {
+            let path = match path.strip_prefix(&["crate"]) {
+                Some(path) => path.to_vec(),
+                // A child module. The path into another crate leads to this module itself.
+                None => names.iter().map(String::as_str).chain(path).collect(),
+            };
+            let mut prefixes = (0..=path.len()).rev().map(|end| path[..end].join("::"));
+            let file = prefixes.find_map(|prefix| files.get(&(root, prefix)));
+            graph.entry(&source.path).or_default().extend(file.filter(|it| **it != source.path));
+        }
     }
     let mut reported = BTreeSet::new();
     let mut cycles = Vec::new();
@@ -48,15 +51,6 @@ pub fn import_cycles(
         }
     }
     cycles
-}
-
-/// Returns the module that a path leads to: the longest prefix that is a module.
-fn find_module<'t>(
-    paths: &BTreeMap<(&str, &[String]), &'t str>,
-    root: &str,
-    names: &[String],
-) -> Option<&'t str> {
-    (0..=names.len()).rev().find_map(|end| paths.get(&(root, &names[..end])).copied())
 }
 
 /// Returns the modules of a shortest cycle through `start`, beginning with `start`.
@@ -78,155 +72,9 @@ fn shortest_cycle<'t>(graph: &ImportGraph<'t>, start: &'t str) -> Option<Vec<&'t
     None
 }
 
-/// Returns all paths into the file's own crate, from the root of the crate. `names` is the path of
-/// the file's module.
-fn imported_paths(tokens: &[(usize, Token)], names: &[String]) -> Vec<Vec<String>> {
-    let tokens: Vec<&Token> = without_tests(tokens);
-    let mut found = Vec::new();
-    let mut at = 0;
-    while at < tokens.len() {
-        let is_start = matches!(tokens[at], Token::Word(_))
-            && tokens.get(at + 1) == Some(&&Token::PathSeparator)
-            && (at == 0 || *tokens[at - 1] != Token::PathSeparator);
-        if is_start {
-            expand(&tokens, &mut at, &mut Vec::new(), names, &mut found);
-        } else {
-            at += 1;
-        }
-    }
-    found
-}
-
-/// Reads the path or use tree at `at`, which may branch in braces, and appends its paths to `found`.
-fn expand(
-    tokens: &[&Token],
-    at: &mut usize,
-    prefix: &mut Vec<String>,
-    names: &[String],
-    found: &mut Vec<Vec<String>>,
-) {
-    let depth = prefix.len();
-    loop {
-        match tokens.get(*at) {
-            Some(Token::Word(word)) => {
-                prefix.push(word.clone());
-                *at += 1;
-                if tokens.get(*at) == Some(&&Token::PathSeparator) {
-                    *at += 1;
-                    continue;
-                }
-            }
-            Some(Token::Punctuation('{')) if !prefix.is_empty() => {
-                *at += 1;
-                while let Some(token) = tokens.get(*at) {
-                    match token {
-                        Token::Punctuation('}') => {
-                            *at += 1;
-                            break;
-                        }
-                        Token::Punctuation(',') => *at += 1,
-                        // Renamed: `a as b`.
-                        Token::Word(word) if word == "as" => *at += 2,
-                        Token::Word(_) => expand(tokens, at, prefix, names, found),
-                        _ => *at += 1,
-                    }
-                }
-                prefix.truncate(depth);
-                return;
-            }
-            _ => {}
-        }
-        found.extend(resolve(prefix, names));
-        prefix.truncate(depth);
-        return;
-    }
-}
-
-/// Resolves a path from the root of the crate. Returns none if it starts at another crate or cannot
-/// be a module.
-fn resolve(path: &[String], names: &[String]) -> Option<Vec<String>> {
-    let supers = path.iter().take_while(|word| *word == "super").count();
-    match path.first().map(String::as_str)? {
-        "crate" => Some(path[1..].to_vec()),
-        "super" => {
-            let parent = names.len().checked_sub(supers)?;
-            Some([&names[..parent], &path[supers..]].concat())
-        }
-        "self" => Some([names, &path[1..]].concat()),
-        // A child module, or another crate, which `find_module` maps to this module itself.
-        _ => Some([names, path].concat()),
-    }
-}
-
-/// Returns the tokens outside of items with `#[cfg(test)]`.
-fn without_tests(tokens: &[(usize, Token)]) -> Vec<&Token> {
-    let tokens: Vec<&Token> = tokens.iter().map(|(_, token)| token).collect();
-    let is_test = |at: usize| {
-        let attribute: [&dyn Fn(&Token) -> bool; 7] = [
-            &|token| *token == Token::Punctuation('#'),
-            &|token| *token == Token::Punctuation('['),
-            &|token| token.is("cfg"),
-            &|token| *token == Token::Punctuation('('),
-            &|token| token.is("test"),
-            &|token| *token == Token::Punctuation(')'),
-            &|token| *token == Token::Punctuation(']'),
-        ];
-        let rest = tokens.get(at..at + attribute.len());
-        rest.is_some_and(|rest| rest.iter().zip(attribute).all(|(token, matches)| matches(token)))
-    };
-    let mut kept = Vec::new();
-    let mut at = 0;
-    while at < tokens.len() {
-        if !is_test(at) {
-            kept.push(tokens[at]);
-            at += 1;
-            continue;
-        }
-        // The item ends with a semicolon or with its closing brace.
-        let mut depth = 0;
-        while let Some(token) = tokens.get(at) {
-            at += 1;
-            match token {
-                Token::Punctuation('{') => depth += 1,
-                Token::Punctuation('}') => depth -= 1,
-                Token::Punctuation(';') if depth == 0 => break,
-                _ => continue,
-            }
-            if depth == 0 {
-                break;
-            }
-        }
-    }
-    kept
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tokens::tokens;
-
-    #[test]
-    fn paths_are_resolved_from_the_root_of_the_crate() {
-        let source = "use crate::{a::{x, y as z}, b}; use super::c::D; use self::e; use std::fs::File;\n\
-                      fn f(g: child::G) { crate::h::i(); }\n\
-                      #[cfg(test)] use crate::only_in_tests; #[cfg(test)] mod tests { use crate::j::K; }\n\
-                      use super::super::l;";
-        let names = ["outer".to_owned(), "own".to_owned()];
-        let found: Vec<String> =
-            imported_paths(&tokens(source), &names).iter().map(|path| path.join("::")).collect();
-        let expected = [
-            "a::x",
-            "a::y",
-            "b",
-            "outer::c::D",
-            "outer::own::e",
-            "outer::own::std::fs::File",
-            "outer::own::child::G",
-            "h::i",
-            "l",
-        ];
-        assert_eq!(found, expected);
-    }
 
     #[test]
     fn shortest_cycle_is_found() {

@@ -2,143 +2,83 @@
 
 use crate::tokens::Token;
 
-/// The first two segments of a path in a file.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Import {
-    pub line: usize,
-    /// `crate`, or the name of another crate.
-    pub root: String,
-    /// The module after it, or `*` for a glob import.
-    pub module: String,
-}
+/// The line and the segments of a path.
+pub type Import<'t> = (usize, Vec<&'t str>);
 
-/// Returns every path in `tokens` that starts at the root of the crate (`crate::`, `$crate::`,
-/// enough `super::`) or at another crate of the project. `depth` is the number of modules above the
-/// content of the file. It is 0 in `lib.rs`.
-pub fn imports(tokens: &[(usize, Token)], depth: usize, crates: &[&str]) -> Vec<Import> {
-    let mut out = Vec::new();
-    // For each open brace, whether it belongs to an inline module.
-    let mut braces: Vec<bool> = Vec::new();
-    for (at, (_, token)) in tokens.iter().enumerate() {
-        match token {
-            Token::Punctuation('{') => {
-                let word = |back: usize| at.checked_sub(back).and_then(|i| tokens.get(i));
-                braces.push(word(2).is_some_and(|(_, token)| token.is("mod")));
+/// Returns every path in the file of the module `names`. Those that begin with `self` or `super` are made to begin with `crate`.
+pub fn imports<'t>(tokens: &'t [(usize, Token)], names: &'t [String]) -> Vec<Import<'t>> {
+    let (mut found, mut rest) = (Vec::new(), tokens);
+    // The modules around the current token, and `None` for other open braces.
+    let mut scopes: Vec<_> = names.iter().map(|name| Some(name.as_str())).collect();
+    while let [(_, first), after @ ..] = rest {
+        match (first, after) {
+            (Token::Word(word), [(_, Token::PathSeparator), ..]) => {
+                let mut prefix = Vec::new();
+                if word == "self" || word == "super" {
+                    prefix.push("crate");
+                    prefix.extend(scopes.iter().flatten());
+                }
+                expand(&mut rest, prefix, &mut found);
+                continue;
             }
-            Token::Punctuation('}') => {
-                braces.pop();
+            (_, [(_, Token::Word(name)), (_, Token::Punctuation('{')), body @ ..])
+                if first.is("mod") =>
+            {
+                scopes.push(Some(name));
+                rest = body;
+                continue;
             }
-            Token::Word(word) if is_path_start(tokens, at) => {
-                let depth = depth + braces.iter().filter(|is_module| **is_module).count();
-                resolve_path(tokens, at, word, depth, crates, &mut out);
-            }
+            (Token::Punctuation('{'), _) => scopes.push(None),
+            (Token::Punctuation('}'), _) => drop(scopes.pop()),
             _ => {}
         }
+        rest = after;
     }
-    out.sort();
-    out.dedup();
-    out
+    found
 }
 
-/// Returns whether a path starts at this word, which means that no `::` precedes it.
-fn is_path_start(tokens: &[(usize, Token)], at: usize) -> bool {
-    let before = at.checked_sub(1).and_then(|i| tokens.get(i));
-    let behind = tokens.get(at + 1);
-    before.is_none_or(|(_, token)| *token != Token::PathSeparator)
-        && behind.is_some_and(|(_, token)| *token == Token::PathSeparator)
-}
-
-fn resolve_path(
-    tokens: &[(usize, Token)],
-    at: usize,
-    word: &str,
-    depth: usize,
-    crates: &[&str],
-    out: &mut Vec<Import>,
+/// Reads the remainder of `path`, which may branch in braces.
+fn expand<'t>(
+    rest: &mut &'t [(usize, Token)],
+    mut path: Vec<&'t str>,
+    found: &mut Vec<Import<'t>>,
 ) {
-    let mut next = at + 2;
-    if word == "super" {
-        let mut ups = 1;
-        while tokens.get(next).is_some_and(|(_, token)| token.is("super")) {
-            ups += 1;
-            next += 2;
-        }
-        // Fewer lead to a module in between, which belongs to the same top-level module.
-        if ups < depth {
-            return;
-        }
-        push_first_segments(tokens, next, "crate", out);
-    } else if word == "self" {
-        if depth == 0 {
-            push_first_segments(tokens, next, "crate", out);
-        }
-    } else if word == "crate" || crates.contains(&word) {
-        push_first_segments(tokens, next, word, out);
-    }
-}
-
-/// Appends the first segment of each path at `at`. There are several if it starts with a brace.
-fn push_first_segments(tokens: &[(usize, Token)], at: usize, start: &str, out: &mut Vec<Import>) {
-    let mut push = |line, module: &str| {
-        out.push(Import { line, root: start.to_owned(), module: module.to_owned() });
-    };
-    match tokens.get(at) {
-        Some((line, Token::Word(module))) => push(*line, module),
-        Some((line, Token::Punctuation('*'))) => push(*line, "*"),
-        Some((_, Token::Punctuation('{'))) => {
-            let mut depth = 0;
-            let mut is_head = false;
-            for (line, token) in tokens.iter().skip(at) {
-                match token {
-                    Token::Punctuation('{') => {
-                        depth += 1;
-                        is_head = depth == 1;
-                    }
-                    Token::Punctuation('}') => {
-                        depth -= 1;
-                        if depth == 0 {
-                            return;
-                        }
-                    }
-                    Token::Punctuation(',') => is_head = depth == 1,
-                    Token::Word(module) if is_head => {
-                        push(*line, module);
-                        is_head = false;
-                    }
-                    Token::Punctuation('*') if is_head => push(*line, "*"),
-                    _ => is_head = false,
-                }
+    let Some((line, token)) = rest.split_off_first() else { return };
+    match token {
+        Token::Word(word) if word == "super" => drop(path.pop()),
+        Token::Word(word) if word != "self" => path.push(word),
+        Token::Punctuation('*') => path.push("*"),
+        Token::Punctuation('{') => loop {
+            match *rest {
+                [(_, Token::Punctuation('}')), after @ ..] | after @ [] => return *rest = after,
+                [(_, Token::Punctuation(',')), after @ ..] => *rest = after,
+                [(_, word), _, after @ ..] if word.is("as") => *rest = after,
+                _ => expand(rest, path.clone(), found),
             }
-        }
+        },
         _ => {}
     }
+    if let [(_, Token::PathSeparator), after @ ..] = *rest {
+        *rest = after;
+        expand(rest, path, found);
+    } else {
+        found.push((*line, path));
+    }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::tokens::tokens;
-
-    #[test]
-    fn paths_are_resolved() {
-        let source = "use crate::{a::{x, y}, b, c::z}; use super::d::E; use super::super::f;\n\
-                      fn g() { crate::h::i(); std::mem::take(); other::j::k(); }\n\
-                      mod tests { use super::*; use super::super::super::l; } use super::super::*;";
-        let found = imports(&tokens(source), 2, &["other"]);
-        let names: Vec<_> =
-            found.iter().map(|i| (i.line, i.root.as_str(), i.module.as_str())).collect();
-        assert_eq!(
-            names,
-            [
-                (1, "crate", "a"),
-                (1, "crate", "b"),
-                (1, "crate", "c"),
-                (1, "crate", "f"),
-                (2, "crate", "h"),
-                (2, "other", "j"),
-                (3, "crate", "*"),
-                (3, "crate", "l"),
-            ]
-        );
-    }
+#[test]
+fn paths_are_resolved() {
+    let source = "use crate::{a::{self, y as z}, b}; use super::c::D; use self::e;\n\
+                  fn f(g: child::G) { crate::h::<other::I>(); }\n\
+                  #[cfg(test)] use crate::j; #[cfg(test)] mod tests { use crate::k; }\n\
+                  mod inline { use super::l; } use super::super::*;";
+    let tokens = crate::tokens::without_tests(&crate::tokens::tokens(source));
+    let names = ["outer".to_owned(), "own".to_owned()];
+    let found = imports(&tokens, &names).into_iter();
+    let found: Vec<_> = found.map(|(line, path)| format!("{line} {}", path.join("::"))).collect();
+    assert_eq!(
+        found.join(", "),
+        "1 crate::a, 1 crate::a::y, 1 crate::b, 1 crate::outer::c::D, 1 crate::outer::own::e, \
+         2 child::G, 2 crate::h, 2 other::I, 4 crate::outer::own::l, 4 crate::*"
+    );
 }

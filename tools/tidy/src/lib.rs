@@ -21,7 +21,7 @@ use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use banned_tokens::BANS;
-use layers::{COORDINATORS, ENGINE, FORMAT_LAYERS, Layer, PURE, SECURITY_LAYERS, SERVER};
+use layers::PURE;
 use modules::modules;
 use tokens::Token;
 use tree::SourceTree;
@@ -72,40 +72,14 @@ fn test_features_are_never_enabled_by_default() {
 #[test]
 fn modules_import_downwards() {
     let modules = modules(&TREE);
-    let mut violations = Vec::new();
-    for source in &TREE.sources {
-        let Some(module) = modules.get(&source.path) else { continue };
-        let table: &[Layer] = match module.root.as_str() {
-            "engine/formats/src/lib.rs" => FORMAT_LAYERS,
-            "engine/coordinators/src/lib.rs" => COORDINATORS,
-            "engine/src/lib.rs" => ENGINE,
-            "server/security/src/lib.rs" => SECURITY_LAYERS,
-            "server/src/lib.rs" => SERVER,
-            _ => continue,
-        };
-        let Some(own) = module.names.first() else { continue };
-        let Some(layer) = table.iter().find(|layer| layer.module == own) else {
-            let file = &source.path;
-            violations.push(format!("{file}: {own} is missing in tools/tidy/src/layers.rs"));
-            continue;
-        };
-        let crates = ["millrace_engine"];
-        for import in imports::imports(&source.tokens, module.names.len(), &crates) {
-            // The macro is exported at the root of the crate.
-            let target = if import.module == "message" { "codec" } else { import.module.as_str() };
-            let allowed = if import.root == "crate" { layer.same_crate } else { layer.engine };
-            let is_itself = import.root == "crate" && target == own;
-            if !is_itself && !allowed.contains(&target) {
-                let (file, line, start) = (&source.path, import.line, &import.root);
-                violations.push(format!("{file}:{line}: {own} may not import {start}::{target}"));
-            }
-        }
-    }
+    let placed = TREE.sources.iter().filter_map(|it| Some((it, modules.get(&it.path)?)));
+    let violations: Vec<_> =
+        placed.flat_map(|(it, module)| layers::check_layers(it, module)).collect();
     assert_no_violations(&violations, "modules import downwards (tools/tidy/src/layers.rs)");
 }
 
 /// Folders that must be free of import cycles. The goal is to list all crates.
-const CYCLE_FREE: &[&str] = &["bench/src/", "engine/io/src/"];
+const CYCLE_FREE: &[&str] = &["bench/src/", "engine/io/src/", "engine/src/boot"];
 
 #[test]
 fn modules_of_a_crate_do_not_import_each_other_in_cycles() {
@@ -121,9 +95,10 @@ fn pure_modules_do_no_io() {
     for source in TREE.sources.iter().filter(|it| PURE.iter().any(|pure| it.path.starts_with(pure)))
     {
         let waits = source.tokens.iter().filter(|(_, it)| it.is("async") || it.is("await"));
-        let imports = imports::imports(&source.tokens, 1, &["millrace_io"]).into_iter();
-        let uses_io = imports.filter(|it| it.root == "millrace_io" && it.module != "memory");
-        let lines = waits.map(|(line, _)| *line).chain(uses_io.map(|it| it.line));
+        let imports = imports::imports(&source.tokens, &[]).into_iter();
+        let uses_io = imports
+            .filter(|(_, path)| matches!(path[..], ["millrace_io", it, ..] if it != "memory"));
+        let lines = waits.map(|(line, _)| *line).chain(uses_io.map(|(line, _)| line));
         violations.extend(lines.map(|line| format!("{}:{line}", source.path)));
     }
     assert_no_violations(&violations, "pure modules are not async, and leave I/O to jobs");

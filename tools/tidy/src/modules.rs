@@ -8,8 +8,6 @@ use crate::tree::{Source, SourceTree};
 /// The place of a file in the module tree.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Module {
-    /// Folder of the crate, such as `engine`.
-    pub crate_dir: String,
     /// Root file of the crate.
     pub root: String,
     /// Path of the module from the root of the crate. Empty for the root.
@@ -23,8 +21,7 @@ pub fn modules(tree: &SourceTree) -> BTreeMap<String, Module> {
         let crate_dir = manifest.path.strip_suffix("Cargo.toml").unwrap_or_default();
         let crate_dir = crate_dir.trim_end_matches('/');
         for root in roots(tree, crate_dir, &manifest.text) {
-            let module =
-                Module { crate_dir: crate_dir.to_owned(), root: root.clone(), names: Vec::new() };
+            let module = Module { root: root.clone(), names: Vec::new() };
             visit(tree, &root, module, &mut found);
         }
     }

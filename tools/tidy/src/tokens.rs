@@ -35,6 +35,35 @@ pub fn tokens(source: &str) -> Vec<(usize, Token)> {
     out
 }
 
+/// Returns the tokens outside of items with `#[cfg(test)]`.
+pub fn without_tests(all: &[(usize, Token)]) -> Vec<(usize, Token)> {
+    let (attribute, mut kept, mut at) = (tokens("#[cfg(test)]"), Vec::new(), 0);
+    while at < all.len() {
+        if attribute.iter().zip(&all[at..]).all(|(expected, found)| expected.1 == found.1) {
+            at = end_of_item(all, at);
+        } else {
+            kept.push(all[at].clone());
+            at += 1;
+        }
+    }
+    kept
+}
+
+/// The index after the `;` or the closing brace of the item that begins at `from`.
+fn end_of_item(tokens: &[(usize, Token)], from: usize) -> usize {
+    let mut depth = 0;
+    for (at, (_, token)) in tokens.iter().enumerate().skip(from) {
+        match token {
+            Token::Punctuation('{') => depth += 1,
+            Token::Punctuation('}') if depth == 1 => return at + 1,
+            Token::Punctuation('}') => depth -= 1,
+            Token::Punctuation(';') if depth == 0 => return at + 1,
+            _ => {}
+        }
+    }
+    tokens.len()
+}
+
 struct Lexer {
     chars: Vec<char>,
     at: usize,

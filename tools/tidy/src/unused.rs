@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::tokens::Token;
-use crate::tree::{Source, SourceTree};
+use crate::tokens::{Token, without_tests};
+use crate::tree::SourceTree;
 
 /// Public items that only tests use, each with the reason.
 const EXCEPTIONS: &[(&str, &str)] = &[
     ("IDS", "the tests compare all record types with Kafka's"),
     ("SKIPPED_COMMITS_MAX", "it was released"),
+    ("list_wal_files", "several test programs inspect the write-ahead log"),
     ("markdown", "a test generates the reference pages"),
     ("read_ahead_hits", "its effect cannot be observed otherwise"),
     ("replay_record", "it was released; tests use it to replay single records"),
@@ -29,8 +30,8 @@ const ITEMS: [&str; 7] = ["fn", "struct", "enum", "trait", "const", "static", "t
 
 /// Returns the public items that nothing outside of tests mentions.
 pub fn unused_items(tree: &SourceTree) -> Vec<String> {
-    let product: Vec<_> =
-        tree.sources.iter().filter(|source| !is_test(&source.path)).map(outside_tests).collect();
+    let product = tree.sources.iter().filter(|source| !is_test(&source.path));
+    let product: Vec<_> = product.map(|it| (&it.path, without_tests(&it.tokens))).collect();
     let mut mentions: BTreeMap<&str, usize> = BTreeMap::new();
     for (_, tokens) in &product {
         for (_, token) in tokens {
@@ -69,7 +70,7 @@ fn is_test(path: &str) -> bool {
     let is_tool_for_tests = [
         "engine/io/src/sim/",
         "server/src/api/simulated_broker.rs",
-        "server/src/cluster/test_node.rs",
+        "server/src/cluster/test_",
         "server/tiering/src/test_log.rs",
         "server/security/src/tls/test_certificates.rs",
         "tools/fuzz/",
@@ -80,47 +81,8 @@ fn is_test(path: &str) -> bool {
     !is_product || is_tool_for_tests || path.ends_with("tests.rs")
 }
 
-/// The tokens of a file without items that are compiled only for tests.
-fn outside_tests(source: &Source) -> (&str, Vec<&(usize, Token)>) {
-    let only_for_tests = ["cfg", "(", "test", ")", "]"];
-    let mut kept = Vec::new();
-    let mut at = 0;
-    while let Some(token) = source.tokens.get(at) {
-        let is_test = source.tokens.len() >= at + only_for_tests.len()
-            && only_for_tests.iter().zip(&source.tokens[at..]).all(
-                |(text, (_, token))| match token {
-                    Token::Word(word) => word == text,
-                    Token::Punctuation(sign) => text.len() == 1 && text.starts_with(*sign),
-                    Token::StringLiteral(_) | Token::PathSeparator => false,
-                },
-            );
-        if is_test {
-            at = end_of_item(&source.tokens, at);
-        } else {
-            kept.push(token);
-            at += 1;
-        }
-    }
-    (&source.path, kept)
-}
-
-/// The index after the `;` or the closing brace of the item that begins at `from`.
-fn end_of_item(tokens: &[(usize, Token)], from: usize) -> usize {
-    let mut depth = 0;
-    for (at, (_, token)) in tokens.iter().enumerate().skip(from) {
-        match token {
-            Token::Punctuation('{') => depth += 1,
-            Token::Punctuation('}') if depth == 1 => return at + 1,
-            Token::Punctuation('}') => depth -= 1,
-            Token::Punctuation(';') if depth == 0 => return at + 1,
-            _ => {}
-        }
-    }
-    tokens.len()
-}
-
 /// Line and name of each item that begins with `pub`.
-fn public_items<'a>(tokens: &[&'a (usize, Token)]) -> Vec<(usize, &'a str)> {
+fn public_items(tokens: &[(usize, Token)]) -> Vec<(usize, &str)> {
     let mut items = Vec::new();
     for (at, (line, token)) in tokens.iter().enumerate() {
         if !token.is("pub") {
@@ -136,11 +98,7 @@ fn public_items<'a>(tokens: &[&'a (usize, Token)]) -> Vec<(usize, &'a str)> {
             }
             _ => None,
         });
-        let is_field = next.iter().any(|(_, token)| *token == Token::Punctuation(':'));
-        if let Some(name) = keyword.filter(|_| !is_field || next.iter().any(|(_, t)| t.is("const")))
-        {
-            items.push((*line, name));
-        }
+        items.extend(keyword.map(|name| (*line, name)));
     }
     items
 }

@@ -14,7 +14,7 @@ use crate::memory::{AlignedSlice, Pool, ReadTarget};
 use crate::ring::{RingEnv, RingFile, reactor};
 use crate::shortage::Shortages;
 #[cfg(feature = "simulation")]
-use crate::sim::{SimEnv, SimFile};
+use crate::sim::env::{SimEnv, SimFile};
 use crate::wake::{Pause, Wake};
 
 real_or_simulated! {

@@ -32,7 +32,7 @@
 
 mod descriptors;
 mod disk;
-mod env;
+pub(crate) mod env;
 mod fault;
 mod hash;
 mod machine;

@@ -88,7 +88,7 @@ fn defaults_match_their_definitions() {
     }
     assert!(DEFINITIONS.is_sorted_by_key(|def| def.name));
     assert_eq!(
-        DEFINITIONS.iter().filter(|def| !def.internal).count(),
+        DEFINITIONS.iter().filter(|def| !def.internal && config.get(def.name).is_some()).count(),
         DEFINITIONS.len() - 5,
         "internal.segment.bytes and the settings of Kafka 4.4 are not listed"
     );

@@ -17,9 +17,6 @@ use crate::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
 use crate::storage::is_full;
 use crate::storage::limits::SMALL_FILE_BYTES_MAX;
 
-pub(super) const META_PROPERTIES: &str = "meta.properties";
-/// Kafka's file of recovery points. The segments hold everything below these offsets.
-pub(super) const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
 /// Says whether records were flushed before they were acknowledged.
 pub(super) const DURABILITY: &str = "millrace-durability";
 /// The file with the registration under which all records were flushed. A tool that gives up records has to remove it.

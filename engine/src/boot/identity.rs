@@ -7,11 +7,11 @@ use millrace_metadata::loader::DeletedTopics;
 use millrace_metadata::{MetadataImage, bootstrap};
 
 use super::error::BootError;
-use super::files::{META_PROPERTIES, read_topic_id, write_file};
+use super::files::{read_topic_id, write_file};
 use super::settings::{EngineSettings, METADATA_DIR};
 use super::state::LogDirContents;
 use crate::log::file_names::{DirectoryKind, PartitionDirectoryName};
-use crate::log::meta_properties::MetaProperties;
+use crate::log::meta_properties::{META_PROPERTIES, MetaProperties};
 
 /// The cluster id of the log directories. If all directories are new, it is the configured one, if there is one.
 ///

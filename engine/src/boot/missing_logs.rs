@@ -16,7 +16,7 @@ use millrace_io::{DirEntry, Env};
 use millrace_metadata::MetadataImage;
 
 use super::error::BootError;
-use super::files::{RECOVERY_POINTS, read_partition_metadata};
+use super::files::read_partition_metadata;
 use super::settings::EngineSettings;
 use super::state::{LogDirContents, RecoveredBrokerState};
 use crate::log::file_names::{

@@ -15,16 +15,16 @@ use super::broker_epoch::read_broker_epoch;
 use super::directory_format::{check_format, record_format};
 use super::durability::{may_have_holes, read_durability};
 use super::error::BootError;
-use super::files::{BROKER_EPOCH, META_PROPERTIES, RECOVERY_POINTS, read_small, write_file};
+use super::files::{BROKER_EPOCH, read_small, write_file};
 use super::migration::{Generations, migrate};
 use super::old_wal::{find_wal_files, index_wal_files, void_old_wal_files};
 use super::settings::EngineSettings;
 use super::state::{LogDirContents, RecoveredBrokerState};
 use super::wal_dirs::{read_wal_dir, renew_link};
 use crate::log::clean_shutdown::{CLEAN_SHUTDOWN, parse_clean_shutdown};
-use crate::log::meta_properties::MetaProperties;
+use crate::log::meta_properties::{META_PROPERTIES, MetaProperties};
 use crate::log::offset_checkpoint::{
-    CLEANER_OFFSETS, HIGH_WATERMARKS, LOG_START_OFFSETS, LogOffsets, merge_offsets,
+    CLEANER_OFFSETS, HIGH_WATERMARKS, LOG_START_OFFSETS, LogOffsets, RECOVERY_POINTS, merge_offsets,
 };
 use crate::rpc::{BrokerIdentity, ShardClient};
 use crate::shard::RecoveredState;
@@ -37,7 +37,7 @@ use crate::storage::write::checkpoint_files::{
     CLEAN_SHUTDOWN_RECOVERY_POINTS, OffsetsByName, format_checkpoint, offsets_file_name,
     read_offsets, read_offsets_by_name,
 };
-use crate::wal::replay::{self, RedoByPartition};
+use crate::wal::replay::RedoByPartition;
 
 /// Reads the log directories. An I/O error takes a directory offline, except for the first. Any other error prevents the start.
 ///

@@ -6,12 +6,13 @@ use std::path::Path;
 
 use millrace_formats::types::ShardId;
 
-use super::files::{DURABILITY, RECOVERY_POINTS};
+use super::files::DURABILITY;
 use super::settings::EngineSettings;
 use crate::driver::ShardShutdown;
 use crate::log::clean_shutdown::{CLEAN_SHUTDOWN, format_clean_shutdown};
 use crate::log::offset_checkpoint::{
-    CLEANER_OFFSETS, HIGH_WATERMARKS, LOG_START_OFFSETS, PartitionOffset, format_offsets,
+    CLEANER_OFFSETS, HIGH_WATERMARKS, LOG_START_OFFSETS, PartitionOffset, RECOVERY_POINTS,
+    format_offsets,
 };
 use crate::shard::housekeeping::NamedOffset;
 use crate::storage::write::checkpoint_files::CLEAN_SHUTDOWN_RECOVERY_POINTS;

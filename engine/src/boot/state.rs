@@ -9,11 +9,10 @@ use millrace_metadata::loader::DeletedTopics;
 use millrace_metadata::owners::Owners;
 
 use super::directory_format::is_format_marker;
-use super::files::RECOVERY_POINTS;
 use super::settings::EngineSettings;
 use crate::log::clean_shutdown::CLEAN_SHUTDOWN;
 use crate::log::meta_properties::MetaProperties;
-use crate::log::offset_checkpoint::LogOffsets;
+use crate::log::offset_checkpoint::{LogOffsets, RECOVERY_POINTS};
 use crate::log::wal_identity::WalLink;
 use crate::partition::segment_checkpoint::SegmentCheckpoint;
 use crate::rpc::BrokerIdentity;

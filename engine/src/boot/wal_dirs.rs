@@ -11,13 +11,13 @@ use millrace_formats::types::Uuid;
 use millrace_io::Env;
 
 use super::error::BootError;
-use super::files::{META_PROPERTIES, read_small, write_file};
+use super::files::{read_small, write_file};
 use super::old_wal::find_wal_files;
 use super::reserved_space::{release_reserved_space, reserve_for_start};
 use super::settings::EngineSettings;
 use super::state::{LogDirContents, WalFileFound};
 use crate::log::clean_shutdown::CLEAN_SHUTDOWN;
-use crate::log::meta_properties::MetaProperties;
+use crate::log::meta_properties::{META_PROPERTIES, MetaProperties};
 use crate::log::wal_identity::{WAL_IDENTITY, WalIdentity, WalLink, WalMismatch, check_progress};
 use crate::shard::RecoveredState;
 use crate::shard::event::CheckpointFile;

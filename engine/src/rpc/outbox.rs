@@ -5,7 +5,6 @@ use std::collections::VecDeque;
 use millrace_formats::types::ShardId;
 use millrace_io::shard_queue::ShardQueueSender;
 
-#[derive(Debug)]
 struct Queue<T> {
     sender: ShardQueueSender<T>,
     /// Messages that did not fit into the queue, in order.
@@ -14,7 +13,6 @@ struct Queue<T> {
     is_dirty: bool,
 }
 
-#[derive(Debug)]
 pub(super) struct Outbox<T> {
     queues: Vec<Option<Queue<T>>>,
     /// The shards that have not been woken for all of their messages yet.

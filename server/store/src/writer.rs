@@ -32,6 +32,11 @@ impl<'a> ObjectWriter<'a> {
         }
     }
 
+    /// An object that is in memory already. It takes a single request, whatever its size.
+    pub fn whole(store: &'a dyn Store, key: String, pieces: Vec<Bytes>) -> Self {
+        Self { pieces, ..Self::new(store, key, usize::MAX) }
+    }
+
     /// Appends `bytes`, and waits while the store is behind.
     pub async fn write(&mut self, mut bytes: Bytes) -> Result<(), StoreError> {
         while !bytes.is_empty() {

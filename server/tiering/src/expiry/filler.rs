@@ -15,10 +15,12 @@ use millrace_formats::record::batch::{BatchHeader, stamp_leader};
 use millrace_formats::record::builder::empty_batches;
 use millrace_formats::record::control::{EndTransactionMarker, end_transaction_batch};
 use millrace_formats::types::{LeaderEpoch, Offset};
-use millrace_store::format::{ChunkIndex, Indexes, Manifest, StoredManifest};
+use millrace_store::ObjectWriter;
+use millrace_store::format::{ChunkIndex, Indexes, Manifest};
 
 use crate::catalog::{RemoteSegment, Segments};
-use crate::{Tiering, TieringError, local_log, manifest, ownership};
+use crate::upload::steps;
+use crate::{Tiering, TieringError, local_log, ownership};
 
 /// Uploads a segment without records for the start of `hole`.
 pub(super) async fn upload(
@@ -90,12 +92,9 @@ pub(super) async fn upload(
     if earlier.is_none() {
         catalog.add(partition, topic, &segment).await?;
     }
-    for (key, pieces) in [(&keys.indexes, pieces), (&keys.log, vec![batches])] {
-        ownership::ensure(tiering).await?;
-        store.put(key, pieces).await?;
-    }
-    manifest::upload(tiering, &keys, StoredManifest::new(&own, Some(checksums))?).await?;
-    catalog.finish(partition, segment.id, None).await?;
+    let indexes = ObjectWriter::whole(&**store, keys.indexes, pieces);
+    let batches = async { Ok((ObjectWriter::whole(&**store, keys.log, vec![batches]), own)) };
+    steps::complete(tiering, log, &segment, indexes, Some(checksums), batches, None).await?;
     tracing::warn!(partition = %local_log::name(log), offsets = ?(hole.start..end), "the repair has given up records that were not uploaded: consumers now skip their offsets");
     Ok(())
 }

@@ -4,11 +4,10 @@
 
 use millrace_engine::shard::tiering::TieredLog;
 use millrace_store::config::PART_BYTES_MIN;
-use millrace_store::format::StoredManifest;
 use millrace_store::{ErrorKind, ObjectWriter, StoreError};
 
 use crate::catalog::{RemoteSegment, SegmentState};
-use crate::host::Urgency;
+use crate::upload::steps;
 use crate::{Tiering, TieringError, local_log, manifest, ownership};
 
 const PIECE_BYTES: u64 = 1 << 20;
@@ -35,33 +34,30 @@ pub(super) async fn copy_segment(
     };
     let to = tiering.keys(partition, topic, &new)?;
     catalog.add(partition, topic, &new).await?;
-    copy_object(tiering, &from.indexes, to.indexes.clone(), own.indexes_bytes()).await?;
-    copy_object(tiering, &from.log, to.log.clone(), own.chunks.stored_bytes()).await?;
     if let Some(summary) = &mut own.segment {
         summary.name.id = new.id;
     }
-    let stored =
-        host.compute(Urgency::Client, move || StoredManifest::new(&own, checksums)).await??;
-    manifest::upload(tiering, &to, stored).await?;
-    catalog.finish(partition, new.id, None).await?;
+    let indexes = copy_object(tiering, &from.indexes, to.indexes, own.indexes_bytes()).await?;
+    let bytes = own.chunks.stored_bytes();
+    let batches = async { Ok((copy_object(tiering, &from.log, to.log, bytes).await?, own)) };
+    steps::complete(tiering, log, &new, indexes, checksums, batches, None).await?;
     tracing::info!(partition = %local_log::name(log), offset = old.start, "copied a remote segment that is in use again after its deletion has started");
     Ok(true)
 }
 
-async fn copy_object(
-    tiering: &Tiering,
+async fn copy_object<'a>(
+    tiering: &'a Tiering,
     from: &str,
     to: String,
     bytes: u64,
-) -> Result<(), TieringError> {
+) -> Result<ObjectWriter<'a>, TieringError> {
     let mut writer = ObjectWriter::new(&*tiering.store, to, PART_BYTES_MIN);
     for start in (0..bytes).step_by(PIECE_BYTES as usize) {
         writer
             .write(tiering.store.get_range(from, start..bytes.min(start + PIECE_BYTES)).await?)
             .await?;
     }
-    ownership::ensure(tiering).await?;
-    Ok(writer.finish().await?)
+    Ok(writer)
 }
 
 const fn is_gone(error: &StoreError) -> bool {

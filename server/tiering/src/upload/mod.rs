@@ -5,6 +5,7 @@ mod encoder;
 mod pace;
 mod plan;
 mod producers;
+pub(crate) mod steps;
 #[cfg(test)]
 mod tests;
 mod transfer;

@@ -20,7 +20,7 @@ const STARVED_MS: u64 = 100;
 const URGENT_MS: u64 = 30_000;
 
 #[derive(Default)]
-pub(super) struct Pace {
+pub(crate) struct Pace {
     /// The bytes that were due at the start of the round.
     pub backlog: Cell<u64>,
     quota: Quota,

@@ -7,13 +7,13 @@ use millrace_engine::log::segment::SealedSegment;
 use millrace_engine::shard::tiering::{ExportSegment, LogVersion, ReadSegment, TieredLog};
 use millrace_store::ObjectWriter;
 use millrace_store::config::{Compression, PART_BYTES_MIN};
-use millrace_store::format::{Checksum, ChunkIndex, Indexes, Manifest, StoredManifest};
+use millrace_store::format::{Checksum, ChunkIndex, Indexes, Manifest};
 
 use super::encoder::Encoder;
 use super::pace::Pace;
-use super::plan;
+use super::{plan, steps};
 use crate::catalog::{RemoteSegment, SegmentState};
-use crate::{Tiering, TieringError, manifest, ownership};
+use crate::{Tiering, TieringError, ownership};
 
 /// A flush of a producer waits for at most one such read.
 const PIECE_BYTES: usize = 512 << 10;
@@ -79,30 +79,22 @@ impl Transfer<'_> {
         }
     }
 
-    /// The indexes come first, to free their memory.
     async fn complete(
         &self,
         record: &RemoteSegment,
         indexes: Indexes<Bytes>,
         checksums: Indexes<Checksum>,
     ) -> Result<(), TieringError> {
-        let Tiering { host, store, catalog, config, .. } = self.tiering;
-        let (partition, topic) = (self.log.version.partition, &*self.log.topic);
-        let keys = self.tiering.keys(partition, topic, record)?;
+        let Self { tiering, pace, log, .. } = *self;
+        let keys = tiering.keys(log.version.partition, &log.topic, record)?;
         let (pieces, layout) = indexes.join();
-        let mut stored_bytes = pieces.iter().map(|it| it.len() as u64).sum();
-        ownership::ensure(self.tiering).await?;
-        store.put(&keys.indexes, pieces).await?;
-        let chunks = self.put_batches(keys.log.clone()).await?;
-        stored_bytes += chunks.stored_bytes();
-        let own =
-            Manifest { chunks, indexes: layout, segment: Some(record.summary(partition, topic)) };
-        let encode = move || StoredManifest::new(&own, Some(checksums));
-        let stored = self.pace.compute(&**host, encode).await??;
-        stored_bytes += manifest::upload(self.tiering, &keys, stored).await?;
-        let name = record.name(partition, topic);
-        let plugin_data = config.custom_fields.encode(&config.key_prefix, &name, stored_bytes);
-        catalog.finish(partition, record.id, plugin_data).await
+        let indexes = ObjectWriter::whole(&*tiering.store, keys.indexes, pieces);
+        let batches = async {
+            let (writer, chunks) = self.write_batches(keys.log).await?;
+            let segment = Some(record.summary(log.version.partition, &log.topic));
+            Ok((writer, Manifest { chunks, indexes: layout, segment }))
+        };
+        steps::complete(tiering, log, record, indexes, Some(checksums), batches, Some(pace)).await
     }
 
     /// Parts shrink until two uploads fit into the memory.
@@ -167,7 +159,10 @@ impl Transfer<'_> {
         Ok(record)
     }
 
-    async fn put_batches(&self, key: String) -> Result<ChunkIndex, TieringError> {
+    async fn write_batches(
+        &self,
+        key: String,
+    ) -> Result<(ObjectWriter<'_>, ChunkIndex), TieringError> {
         let Tiering { host, store, config, .. } = self.tiering;
         let (log, segment) = (self.log.version, self.segment);
         let mut writer = ObjectWriter::new(&**store, key, self.part_bytes());
@@ -183,9 +178,6 @@ impl Transfer<'_> {
                 writer.write(piece).await?;
             }
         }
-        // Parts are invisible until here.
-        ownership::ensure(self.tiering).await?;
-        writer.finish().await?;
-        Ok(encoder.finish())
+        Ok((writer, encoder.finish()))
     }
 }

@@ -12,6 +12,9 @@ use millrace_engine::shard::tiering::{LogVersion, TieredLog};
 use millrace_formats::record::builder::{BatchOptions, single_record};
 use millrace_formats::types::{LeaderEpoch, Offset, TopicPartition, Uuid};
 use millrace_metadata::topic_config::TopicConfig;
+use millrace_store::format::{
+    ChunkIndex, Indexes, Manifest, ObjectKeys, SegmentSummary, StoredManifest,
+};
 
 use crate::catalog::{RemoteSegment, SegmentState};
 
@@ -101,6 +104,20 @@ pub(crate) fn unfinished(starts: &[(LeaderEpoch, Offset)], end: Offset) -> Remot
         state: SegmentState::CopyStarted,
         ..finished(starts, end)
     }
+}
+
+/// The keys and contents of all objects of a segment.
+pub(crate) fn objects(
+    keys: &ObjectKeys,
+    (log, chunks): (Vec<u8>, ChunkIndex),
+    files: Indexes<Bytes>,
+    segment: Option<SegmentSummary>,
+) -> impl Iterator<Item = (String, Bytes)> {
+    let (checksums, (pieces, indexes)) = (files.checksums(), files.join());
+    let manifest = Manifest { chunks, indexes, segment };
+    let stored = StoredManifest::new(&manifest, Some(checksums)).unwrap();
+    let contents = [stored.manifest, stored.checksums.unwrap(), pieces.concat().into(), log.into()];
+    keys.clone().all().into_iter().zip(contents)
 }
 
 pub(crate) fn producer(

@@ -7,15 +7,14 @@ use millrace_engine::partition::epochs::EpochStart;
 use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
 use millrace_formats::types::{Offset, Uuid};
 use millrace_metadata::record::PartitionChange;
-use millrace_store::format::{
-    ChunkIndex, Indexes, Manifest, ObjectKeys, SegmentSummary, StoredManifest,
-};
+use millrace_store::format::{ChunkIndex, Indexes, ObjectKeys};
 
 use super::SegmentState::{CopyFinished, CopyStarted, DeleteFinished, DeleteStarted};
 use super::*;
 use crate::Tiering;
 use crate::settings::TieringSettings;
 use crate::test_host::{self, MemoryStore, TestHost};
+use crate::test_log::objects;
 
 const P: TopicPartition = TopicPartition { topic_id: Uuid(777), partition: 0 };
 
@@ -92,24 +91,10 @@ impl Node {
     }
 
     fn put_objects(&self, n: Offset) -> ObjectKeys {
-        let summary = SegmentSummary {
-            name: nth(n).name(P, "t"),
-            end_offset: n,
-            max_timestamp: 0,
-            broker: 0,
-            event_timestamp: 0,
-            epochs: vec![(0, n)],
-        };
-        let manifest = Manifest {
-            chunks: ChunkIndex::plain(9, 9),
-            indexes: Indexes::default(),
-            segment: Some(summary),
-        };
         let keys = self.tiering.keys(P, "t", &nth(n)).unwrap();
-        let stored = StoredManifest::new(&manifest, Some(Indexes::default().checksums())).unwrap();
-        let mut objects = self.store.objects.borrow_mut();
-        objects.extend(keys.clone().all().into_iter().map(|key| (key, stored.manifest.clone())));
-        objects.insert(keys.checksums.clone(), stored.checksums.unwrap());
+        let (log, summary) = ((vec![0; 9], ChunkIndex::plain(9, 9)), nth(n).summary(P, "t"));
+        let objects = objects(&keys, log, Indexes::default(), Some(summary));
+        self.store.objects.borrow_mut().extend(objects);
         keys
     }
 }

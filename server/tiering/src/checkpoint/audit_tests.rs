@@ -6,12 +6,12 @@ use millrace_engine::shard::tiering::TieringReply;
 use millrace_formats::types::Uuid;
 use millrace_metadata::broker_config::RETENTION_SUSPENDED;
 use millrace_metadata::record::Config;
-use millrace_store::format::{ChunkIndex, Indexes, Manifest, ObjectKeys, StoredManifest};
+use millrace_store::format::{ChunkIndex, Indexes, ObjectKeys, StoredManifest};
 
 use super::*;
 use crate::catalog::{REWRITER, RemoteSegment};
 use crate::test_host::{self, MemoryStore, TestHost};
-use crate::test_log::{finished, log};
+use crate::test_log::{finished, log, objects};
 
 struct Broker {
     host: Rc<TestHost>,
@@ -57,17 +57,10 @@ impl Broker {
             leader_epoch: "epochs".into(),
             transaction: Some("aborted".into()),
         };
-        let (checksums, (pieces, indexes)) = (files.checksums(), files.join());
-        let manifest = Manifest {
-            chunks: ChunkIndex::plain(self.tiering.config.chunk_bytes, 9),
-            indexes,
-            segment: Some(segment.summary(self.partition, "orders")),
-        };
-        let stored = StoredManifest::new(&manifest, Some(checksums)).unwrap();
+        let log = (vec![0; 9], ChunkIndex::plain(self.tiering.config.chunk_bytes, 9));
+        let summary = segment.summary(self.partition, "orders");
         let keys = self.tiering.keys(self.partition, "orders", &segment).unwrap();
-        let contents =
-            [stored.manifest, stored.checksums.unwrap(), pieces.concat().into(), vec![0; 9].into()];
-        self.store.objects.borrow_mut().extend(keys.clone().all().into_iter().zip(contents));
+        self.store.objects.borrow_mut().extend(objects(&keys, log, files, Some(summary)));
         let catalog = &self.tiering.catalog;
         self.host.run(catalog.add(self.partition, "orders", &segment)).unwrap();
         self.host.run(catalog.finish(self.partition, id, None)).unwrap();

@@ -8,21 +8,19 @@ use millrace_engine::log::index::{IndexRules, SegmentIndex};
 use millrace_engine::log::transaction_index::AbortedTransaction;
 use millrace_engine::partition::epochs::{EpochStart, LeaderEpochs};
 use millrace_engine::partition::producer_snapshot;
-use millrace_engine::partition::producers::ProducerSnapshotEntry;
 use millrace_engine::shard::call::{Isolation, ReadError, ReadItem, ReadPart};
 use millrace_engine::shard::tiering::{LogVersion, RemoteRead};
 use millrace_formats::record::batch::BatchHeader;
 use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
 use millrace_formats::types::{LeaderEpoch, Offset, TimestampMs, TopicPartition, Uuid};
-use millrace_store::format::{
-    ChunkIndex, Indexes, Manifest, ObjectKeys, StoredManifest, compress_chunk,
-};
+use millrace_store::format::{ChunkIndex, Indexes, ObjectKeys, compress_chunk};
 use millrace_store::{Condition, Listed, Object, Pending, Store, Upload, Version};
 
 use super::{FetchLimits, RemoteFetch};
 use crate::catalog::RemoteSegment;
 use crate::settings::TieringSettings;
 use crate::test_host::{self, MemoryStore, TestHost};
+use crate::test_log::{objects, producer};
 use crate::{Host, Tiering};
 
 pub const ID: TopicPartition = TopicPartition { topic_id: Uuid(700), partition: 0 };
@@ -135,34 +133,17 @@ impl TestLog {
             epochs: [EpochStart { epoch: segment.epoch, start_offset: start }].into(),
             ..RemoteSegment::default()
         };
-        let producer = ProducerSnapshotEntry {
-            producer_id: 1,
-            epoch: 0,
-            batch: None,
-            last_timestamp: 0,
-            coordinator_epoch: 0,
-            transaction_first_offset: segment.open_since,
-        };
         let files = Indexes {
             offset: index.offset_bytes().to_vec(),
             timestamp: index.time_bytes().to_vec(),
-            producer_snapshot: producer_snapshot::encode(&[producer]),
+            producer_snapshot: producer_snapshot::encode(&[producer(1, segment.open_since)]),
             leader_epoch: self.replica.epochs.to_text().into_bytes(),
             transaction: Some(AbortedTransaction::encode_index(&segment.aborted))
                 .filter(|it| !it.is_empty()),
         };
         let files = files.map(Bytes::from);
-        let (checksums, (joined, indexes)) = (files.checksums(), files.join());
-        let stored =
-            StoredManifest::new(&Manifest { chunks, indexes, segment: None }, Some(checksums))
-                .unwrap();
         let keys = self.tiering.keys(ID, "orders", &remote).unwrap();
-        self.store.objects.borrow_mut().extend([
-            (keys.log.clone(), log.into()),
-            (keys.indexes.clone(), joined.concat().into()),
-            (keys.checksums.clone(), stored.checksums.unwrap()),
-            (keys.manifest.clone(), stored.manifest),
-        ]);
+        self.store.objects.borrow_mut().extend(objects(&keys, (log, chunks), files, None));
         self.host.run(self.tiering.catalog.add(ID, "orders", &remote)).unwrap();
         self.host.run(self.tiering.catalog.finish(ID, remote.id, None)).unwrap();
         keys

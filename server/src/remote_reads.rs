@@ -3,7 +3,7 @@
 use millrace_engine::rpc::ShardClient;
 use millrace_engine::shard::call::{
     Isolation, ListOffsets, OffsetAndTimestamp, OffsetQuery, OffsetSpec, Read, ReadError, ReadItem,
-    ReadPart, Reader,
+    ReadPart,
 };
 use millrace_formats::types::TopicPartition;
 use millrace_io::join_all::join_all;
@@ -53,13 +53,7 @@ pub(crate) async fn read(
     takes_turns: bool,
 ) -> Result<ReadPart, ReadError> {
     let bytes_max = item.bytes_max;
-    let read = Read {
-        items: vec![item.clone()],
-        bytes_max,
-        needs_one: true,
-        isolation,
-        reader: Reader::default(),
-    };
+    let read = Read::one(item.clone(), bytes_max, isolation);
     let mut results = client.call(client.owner(item.partition), read).await;
     if let Some(Ok(part)) = results.first()
         && let Some(remote) = RemoteFetch::new(item, part, isolation)

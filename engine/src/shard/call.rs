@@ -431,6 +431,14 @@ pub struct Read {
     pub reader: Reader,
 }
 
+impl Read {
+    /// Reads one partition as a consumer. The first batch may exceed the limits.
+    #[must_use]
+    pub fn one(item: ReadItem, bytes_max: usize, isolation: Isolation) -> Self {
+        Self { items: vec![item], bytes_max, needs_one: true, isolation, reader: Reader::default() }
+    }
+}
+
 /// A read of one partition.
 #[derive(Debug, Clone)]
 pub struct ReadItem {

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use millrace_engine::shard::call::{
     Acks, Append, AppendItem, AppendOrigin, EpochQuery, FindEpochEnds, Isolation, OffsetQuery,
-    OffsetSpec, Read, ReadItem, Reader,
+    OffsetSpec, Read, ReadItem,
 };
 use millrace_formats::codec::Str;
 use millrace_formats::types::{LeaderEpoch, NodeId, Offset, TopicId, TopicPartition};
@@ -138,13 +138,7 @@ impl<'a> Leader<'a> {
             last_fetched_epoch: -1,
             log_start_offset: -1,
         };
-        let read = Read {
-            items: vec![item],
-            bytes_max,
-            needs_one: true,
-            isolation: Isolation::Uncommitted,
-            reader: Reader::default(),
-        };
+        let read = Read::one(item, bytes_max, Isolation::Uncommitted);
         Ok(only(client.call(client.owner(partition), read).await)?.records.concat().into())
     }
 

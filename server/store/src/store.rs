@@ -118,4 +118,9 @@ impl StoreError {
     pub fn corrupt(message: impl Into<String>) -> Self {
         Self::new(ErrorKind::Corrupt, message)
     }
+
+    /// Whether the store works, but the object is missing or corrupt.
+    pub const fn is_object_lost(&self) -> bool {
+        matches!(self.kind, ErrorKind::NotFound | ErrorKind::Corrupt)
+    }
 }

@@ -7,7 +7,6 @@ use std::rc::Rc;
 use bytes::Bytes;
 use millrace_formats::types::{Nanos, Offset, TopicPartition};
 use millrace_io::join_all::join_all;
-use millrace_store::ErrorKind;
 use millrace_store::format::{ObjectKeys, SegmentName, StoredManifest};
 
 use super::record::Change;
@@ -150,7 +149,7 @@ impl Search<'_> {
         };
         let stored =
             match StoredManifest::download(&**store, &name.keys(&config.key_prefix, &[])?).await {
-                Err(error) if matches!(error.kind, ErrorKind::NotFound | ErrorKind::Corrupt) => {
+                Err(error) if error.is_object_lost() => {
                     return Ok(Vec::new());
                 }
                 result => result?,

@@ -38,7 +38,7 @@ pub(super) async fn rewrite(
     };
     let (checksums, indexes) = match download.await {
         Ok(Some(objects)) => objects,
-        Err(error) if !matches!(error.kind, ErrorKind::NotFound | ErrorKind::Corrupt) => {
+        Err(error) if !error.is_object_lost() => {
             return Err(error.into());
         }
         _ => return Ok(false),

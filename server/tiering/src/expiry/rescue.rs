@@ -3,8 +3,8 @@
 //! Such a leader leaves the objects alone. But no record can undo a deletion, so they are copied to a new segment.
 
 use millrace_engine::shard::tiering::TieredLog;
+use millrace_store::ObjectWriter;
 use millrace_store::config::PART_BYTES_MIN;
-use millrace_store::{ErrorKind, ObjectWriter, StoreError};
 
 use crate::catalog::{RemoteSegment, SegmentState};
 use crate::upload::steps;
@@ -23,7 +23,7 @@ pub(super) async fn copy_segment(
     let Ok(from) = tiering.keys(partition, topic, old) else { return Ok(false) };
     ownership::ensure(tiering).await?;
     let (mut own, checksums) = match manifest::inspect(tiering, &from).await {
-        Err(TieringError::Store(error)) if is_gone(&error) => return Ok(false),
+        Err(TieringError::Store(error)) if error.is_object_lost() => return Ok(false),
         found => found?,
     };
     let new = RemoteSegment {
@@ -58,8 +58,4 @@ async fn copy_object<'a>(
             .await?;
     }
     Ok(writer)
-}
-
-const fn is_gone(error: &StoreError) -> bool {
-    matches!(error.kind, ErrorKind::NotFound | ErrorKind::Corrupt)
 }

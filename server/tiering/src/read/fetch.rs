@@ -8,7 +8,7 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use futures_lite::future::yield_now;
-use millrace_engine::shard::call::{Isolation, Read, ReadError, ReadItem, ReadPart, Reader};
+use millrace_engine::shard::call::{Isolation, Read, ReadError, ReadItem, ReadPart};
 use millrace_engine::shard::tiering::RemoteRead;
 
 use super::if_cached;
@@ -235,14 +235,8 @@ impl Tiering {
         } else if part.next_offset >= log.end {
             // Compaction has removed all records up to the local log. The reader's last epoch may end in that gap.
             let shard = self.host.owner(item.partition);
-            let items = vec![ReadItem { offset: part.next_offset, last_fetched_epoch: -1, ..item }];
-            let read = Read {
-                items,
-                bytes_max: limits.bytes,
-                needs_one: true,
-                isolation,
-                reader: Reader::default(),
-            };
+            let item = ReadItem { offset: part.next_offset, last_fetched_epoch: -1, ..item };
+            let read = Read::one(item, limits.bytes, isolation);
             return self.host.call(shard, read).await.pop().expect("one result for each item");
         }
         Ok(part)

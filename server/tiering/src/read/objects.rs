@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use millrace_formats::types::{TopicPartition, Uuid};
+use millrace_store::StoreError;
 use millrace_store::format::{Checksum, ChunkIndex, Indexes, Manifest, StoredManifest};
-use millrace_store::{ErrorKind, StoreError};
 
 use super::cache::Claim;
 use super::layout::Layout;
@@ -59,7 +59,7 @@ impl Tiering {
     /// Asks again for the object whose download has failed, because its consumers may have given up.
     pub(crate) async fn retry_failed_download(&self) -> Result<(), TieringError> {
         let Some((key, _)) = self.stats.borrow().failed_download.clone() else { return Ok(()) };
-        let error = self.store.get_range(&key, 0..1).await.err().filter(is_refusal);
+        let error = self.store.get_range(&key, 0..1).await.err().filter(|it| !it.is_object_lost());
         self.stats.borrow_mut().failed_download = error.as_ref().map(|it| (key, it.to_string()));
         error.map_or(Ok(()), |it| Err(it.into()))
     }
@@ -79,18 +79,14 @@ impl Tiering {
             }
             Err(error) => {
                 stats.downloads.errors += 1;
-                if is_refusal(error) && stats.failed_download.is_none() {
+                // Missing and corrupt objects have a counter of their own.
+                if !error.is_object_lost() && stats.failed_download.is_none() {
                     stats.failed_download = Some((key.to_owned(), error.to_string()));
                 }
             }
         }
         result
     }
-}
-
-/// Missing and corrupt objects have a counter of their own.
-const fn is_refusal(error: &StoreError) -> bool {
-    !matches!(error.kind, ErrorKind::NotFound | ErrorKind::Corrupt)
 }
 
 fn split(

@@ -60,10 +60,10 @@ pub(super) async fn confirm(
         let _slot = lookups.take_one_of(LOOKUPS_MAX).await;
         result = look_up(tiering, log, found).await.map(|end| found = end);
         if log.is_leader
-            && let Err(TieringError::Store(StoreError { kind, .. })) = result
-            && matches!(kind, ErrorKind::NotFound | ErrorKind::Corrupt)
+            && let Err(TieringError::Store(error)) = &result
+            && error.is_object_lost()
         {
-            result = give_up(tiering, log, found, kind).await.and(result);
+            result = give_up(tiering, log, found, error.kind).await.and(result);
         }
     }
     let segments = catalog().await?;

@@ -1,6 +1,6 @@
 //! Finds the leader of the quorum, and what it knows about the replicas of its log.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use millrace_client::blocking_client::BlockingClient;
@@ -62,6 +62,23 @@ impl Quorum {
         let has_log = replica.log_end_offset >= self.log.high_watermark
             || is_recent(replica.last_caught_up_timestamp);
         is_recent(replica.last_fetch_timestamp) && has_log
+    }
+}
+
+/// The times of each voter's last fetch in successive descriptions of the quorum by one leader.
+#[derive(Default)]
+pub struct Fetches(BTreeMap<NodeId, BTreeSet<i64>>);
+
+impl Fetches {
+    pub fn note(&mut self, voters: &[Replica]) {
+        for voter in voters {
+            self.0.entry(voter.replica_id).or_default().insert(voter.last_fetch_timestamp);
+        }
+    }
+
+    /// The time has to change twice, because Kafka also advances it when it completes the waiting fetch of a voter that has died.
+    pub fn is_alive(&self, voter: NodeId) -> bool {
+        self.0.get(&voter).is_some_and(|times| times.len() > 2)
     }
 }
 

@@ -3,6 +3,7 @@
 use std::future::ready;
 use std::rc::Rc;
 
+use millrace_admin::quorum::Fetches;
 use millrace_engine::rpc::CONTROLLER_SHARD;
 use millrace_metadata::controller::call::CreateTopics;
 use millrace_metadata::controller::topic_name::CLUSTER_METADATA;
@@ -28,16 +29,13 @@ pub(super) async fn wait(broker: &Rc<Broker>) -> Result<(), String> {
     let env = broker.client.env();
     let controllers = ControllerChannel::of_broker(&broker.client, cluster, broker.node_id())
         .with_cluster_id(&broker.cluster_id);
-    let mut latest = describe(&controllers).await?;
-    // Kafka also advances the time of a voter's last fetch when it completes a waiting one, so only a second advance is proof.
-    for _ in 0..2 {
-        let first = latest.clone();
-        while !still_leads(&first, &latest) {
-            env.sleep_until(env.now().plus_ms(POLL_INTERVAL_MS)).await;
-            latest = describe(&controllers).await?;
-            if latest.leader_epoch != first.leader_epoch {
-                return Err("the active controller has changed".to_owned());
-            }
+    let first = describe(&controllers).await?;
+    let (mut latest, mut fetches) = (first.clone(), Fetches::default());
+    while !still_leads(&first, &latest, &mut fetches) {
+        env.sleep_until(env.now().plus_ms(POLL_INTERVAL_MS)).await;
+        latest = describe(&controllers).await?;
+        if latest.leader_epoch != first.leader_epoch {
+            return Err("the active controller has changed".to_owned());
         }
     }
     // Only shard 0 knows the offsets of no-op records. Its reply arrives after the updates that it has published.
@@ -49,12 +47,14 @@ pub(super) async fn wait(broker: &Rc<Broker>) -> Result<(), String> {
 }
 
 /// Whether a majority has followed the leader since its `first` answer. A leader that has been replaced may not know it yet.
-fn still_leads(first: &Quorum, latest: &Quorum) -> bool {
-    // The leader reports the current time for itself.
+fn still_leads(first: &Quorum, latest: &Quorum, fetches: &mut Fetches) -> bool {
+    fetches.note(&latest.current_voters);
+    // The leader reports the current time for itself. Our controllers compute the other times from two clocks, so an old one may vary.
     let asked_ms = first.current_voters.iter().map(|it| it.last_fetch_timestamp).max();
-    let voters = latest.current_voters.iter();
-    let following = voters
-        .filter(|it| it.replica_id == latest.leader_id || Some(it.last_fetch_timestamp) > asked_ms);
+    let following = latest.current_voters.iter().filter(|it| {
+        it.replica_id == latest.leader_id
+            || (fetches.is_alive(it.replica_id) && Some(it.last_fetch_timestamp) > asked_ms)
+    });
     latest.high_watermark >= 0 && following.count() > latest.current_voters.len() / 2
 }
 
@@ -87,13 +87,27 @@ mod tests {
         Quorum { leader_id: 0, high_watermark, current_voters, ..Default::default() }
     }
 
+    /// The position of the first description that the barrier trusts.
+    fn trusted<const N: usize>(high_watermark: i64, fetched_ms: &[[i64; N]]) -> Option<usize> {
+        let (first, mut fetches) = (quorum(high_watermark, &fetched_ms[0]), Fetches::default());
+        fetched_ms
+            .iter()
+            .position(|it| still_leads(&first, &quorum(high_watermark, it), &mut fetches))
+    }
+
     #[test]
     fn an_isolated_or_new_leader_proves_nothing() {
-        let first = quorum(5, &[100, 90, 95]);
-        assert!(!still_leads(&first, &first));
-        assert!(!still_leads(&first, &quorum(5, &[900, 90, 95])));
-        assert!(!still_leads(&first, &quorum(-1, &[200, 150, 150])));
-        assert!(still_leads(&first, &quorum(5, &[200, 90, 150])));
-        assert!(still_leads(&quorum(5, &[100]), &quorum(5, &[100])));
+        assert_eq!(trusted(5, &[[100, 90, 95], [500, 90, 95], [900, 90, 95]]), None);
+        assert_eq!(trusted(5, &[[100, 90, 95], [500, 91, 95], [900, 92, 95]]), None);
+        assert_eq!(trusted(-1, &[[100, 90, 95], [200, 150, 150], [300, 250, 250]]), None);
+        assert_eq!(trusted(5, &[[100]]), Some(0));
+    }
+
+    #[test]
+    fn each_voter_of_a_majority_has_to_fetch_twice() {
+        // The leader completes the waiting fetch of one voter, and then that of the other.
+        let fetched_ms = [[100, 90, 95], [200, 150, 95], [300, 150, 250], [400, 350, 250]];
+        assert_eq!(trusted(5, &fetched_ms), Some(3));
+        assert_eq!(trusted(5, &fetched_ms.map(|[leader, a, b]| [leader, a, b, 90, 90])), None);
     }
 }

@@ -11,7 +11,7 @@ use millrace_admin::findings::{Report, Severity, Subject};
 use millrace_admin::health::logins::{self, Purpose};
 use millrace_admin::health::partitions::{self, MIN_IN_SYNC};
 use millrace_admin::health::{BROKERS, PARTITIONS, QUORUM, voters};
-use millrace_admin::quorum::{Quorum, Replica};
+use millrace_admin::quorum::{Fetches, Quorum, Replica};
 use millrace_admin::survey::{Survey, node_config};
 use millrace_client::clock::{now, sleep};
 use millrace_client::request_error::RequestError;
@@ -41,23 +41,6 @@ struct Replicas {
     required: usize,
     /// Those that are in sync, without the node to restart.
     remaining: usize,
-}
-
-/// The times of each voter's last fetch in successive descriptions of the quorum.
-#[derive(Default)]
-struct Fetches(BTreeMap<NodeId, BTreeSet<i64>>);
-
-impl Fetches {
-    fn note(&mut self, voters: &[Replica]) {
-        for voter in voters {
-            self.0.entry(voter.replica_id).or_default().insert(voter.last_fetch_timestamp);
-        }
-    }
-
-    /// The time has to change twice, because Kafka also advances it when it completes the waiting fetch of a voter that has died.
-    fn is_alive(&self, voter: NodeId) -> bool {
-        self.0.get(&voter).is_some_and(|times| times.len() > 2)
-    }
 }
 
 impl Restart {
@@ -280,16 +263,6 @@ impl Replicas {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn completion_of_a_waiting_fetch_is_no_sign_of_life() {
-        let mut fetches = Fetches::default();
-        let alive = [100, 400, 400, 900].map(|last_fetch_timestamp| {
-            fetches.note(&[Replica { replica_id: 3, last_fetch_timestamp, ..Default::default() }]);
-            fetches.is_alive(3)
-        });
-        assert_eq!(alive, [false, false, false, true]);
-    }
 
     #[test]
     fn downtime_is_accepted_only_where_waiting_cannot_avoid_it() {

@@ -12,7 +12,8 @@ use super::side_by_side::SideBySideArgs;
 use super::target::TargetSpec;
 use crate::quorum::{combined, footprint};
 use crate::report::figures::{self, Figures, Unit};
-use crate::target::quorum::{NODE_IDS, Quorum, QuorumSpec};
+use crate::target::cluster::ClusterSpec;
+use crate::target::quorum::{NODE_IDS, Quorum};
 use crate::target::start_error::StartError;
 use crate::terminal;
 use crate::units::parse;
@@ -88,7 +89,7 @@ impl QuorumArgs {
 
     fn measure(
         &self,
-        spec: &QuorumSpec,
+        spec: &ClusterSpec,
         runs: u16,
         core: Option<usize>,
         figures: &mut Figures,

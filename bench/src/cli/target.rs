@@ -14,13 +14,12 @@ use crate::session::Session;
 use crate::sys;
 use crate::target::acls;
 use crate::target::broker::BrokerProcess;
-use crate::target::cluster::{Cluster, Product};
+use crate::target::cluster::{ClusterSpec, Product};
 use crate::target::disk_limit::DiskLimit;
 use crate::target::filesystem;
 use crate::target::kafka::{self, FlushPolicy, Kafka};
 use crate::target::loop_volume::{FileSystem, LoopVolume};
 use crate::target::millrace::{Millrace, default_program};
-use crate::target::quorum::QuorumSpec;
 use crate::target::start_error::{StartError, io_error};
 use crate::terminal;
 use crate::units::parse;
@@ -451,15 +450,16 @@ impl StartArgs {
         label += name;
         let (_, controller, _) = self.nodes_of(controller)?;
         terminal::print_line(&format!("starting {brokers} brokers of {label}"));
-        let (overrides, core) = (&overrides, self.broker_core);
-        Cluster { label, brokers, broker, controller, directory, overrides, core }.start()
+        let (directory, core) = (directory.to_owned(), self.broker_core);
+        ClusterSpec { label, broker, controller, overrides, directory, core }.start(brokers)
     }
 
     /// How to start three voters of a target.
-    pub fn quorum(&self, target: &TargetSpec) -> Result<QuorumSpec, StartError> {
-        let (label, product, overrides) = self.nodes_of(target)?;
+    pub fn quorum(&self, target: &TargetSpec) -> Result<ClusterSpec, StartError> {
+        let (label, broker, overrides) = self.nodes_of(target)?;
         let directory = self.data_dir.join(format!("quorum-{}", std::process::id()));
-        Ok(QuorumSpec { label, product, overrides, directory, core: self.broker_core })
+        let (controller, core) = (broker.clone(), self.broker_core);
+        Ok(ClusterSpec { label, broker, controller, overrides, directory, core })
     }
 
     /// The name, the program and the settings of the nodes of a cluster.

@@ -30,7 +30,7 @@ pub fn start(quorum: &mut Quorum<'_>) -> Result<f64, StartError> {
     quorum.start()?;
     let topic = format!("{TOPIC_PREFIX}first");
     // The assignment needs all three brokers, and the topic should not begin with fewer in sync.
-    let address = quorum.broker(NODE_IDS[0]);
+    let address = quorum.layout.broker(NODE_IDS[0]);
     retry(|| {
         require(metadata(&address, &topic)?.nodes.len() == NODE_IDS.len(), "for all brokers")
     })?;
@@ -44,7 +44,8 @@ pub fn pause(quorum: &Quorum<'_>, figures: &mut Figures) -> Result<(), StartErro
     let mut fenced = 0;
     for is_active in [false, true] {
         let (paused, other) = choose(quorum, is_active)?;
-        let (topic, address) = (format!("{TOPIC_PREFIX}pause-{is_active}"), quorum.broker(other));
+        let (topic, address) =
+            (format!("{TOPIC_PREFIX}pause-{is_active}"), quorum.layout.broker(other));
         create(&address, &topic, &NODE_IDS.map(replicas))?;
         let before = leader_epochs(&address, &topic)?;
         quorum.signal(paused, Signal::Stop)?;
@@ -66,7 +67,8 @@ pub fn kill(
     figures: &mut Figures,
 ) -> Result<(), StartError> {
     let (killed, other) = choose(quorum, is_active)?;
-    let (topic, address) = (format!("{TOPIC_PREFIX}kill-{is_active}-{run}"), quorum.broker(other));
+    let (topic, address) =
+        (format!("{TOPIC_PREFIX}kill-{is_active}-{run}"), quorum.layout.broker(other));
     create(&address, &topic, &[replicas(killed)])?;
     produce(&address, &topic)?;
     sleep(SETTLE_TIME);
@@ -93,7 +95,7 @@ pub fn kill(
     }
 
     quorum.restart(killed)?;
-    for address in NODE_IDS.map(|id| quorum.broker(id)) {
+    for address in NODE_IDS.map(|id| quorum.layout.broker(id)) {
         retry(|| require(metadata(&address, &topic)?.in_sync_partitions == 1, "for a follower"))?;
     }
     Ok(())
@@ -107,7 +109,7 @@ pub fn load(
     figures: &mut Figures,
 ) -> Result<(), StartError> {
     let (_, before) = leader(quorum)?;
-    let address = quorum.broker(NODE_IDS[0]);
+    let address = quorum.layout.broker(NODE_IDS[0]);
     let target = RunningTarget { label: address.clone(), address, broker: None, kafka_cache: None };
     // The session pins its thread, which the nodes that are started later must not inherit.
     let measured = thread::scope(|scope| {
@@ -133,7 +135,7 @@ pub fn many_partitions(
     partitions: i32,
     figures: &mut Figures,
 ) -> Result<(), StartError> {
-    let (topics, address) = (topics_of(partitions), quorum.broker(NODE_IDS[0]));
+    let (topics, address) = (topics_of(partitions), quorum.layout.broker(NODE_IDS[0]));
     let on_leaders = |topic: &str, size: i32, writes: bool| {
         let led = metadata(&address, topic)?.partitions_by_leader();
         require(led.values().map(Vec::len).sum::<usize>() == size as usize, "for leaders")?;
@@ -158,7 +160,7 @@ pub fn many_partitions(
 
     await_idle_disks();
     let (stopped, other) = choose(quorum, false)?;
-    let mut client = connect(&quorum.broker(other))?;
+    let mut client = connect(&quorum.layout.broker(other))?;
     let name = |end| format!("controlled shutdown with {partitions} partitions, {end}");
     let clock = Clock::start();
     quorum.signal(stopped, Signal::Terminate)?;

@@ -71,7 +71,7 @@ pub fn leader(quorum: &Quorum<'_>) -> Result<(i32, i32), RequestError> {
     retry(|| {
         attempts += 1;
         let id = NODE_IDS[attempts % NODE_IDS.len()];
-        let response = connect(&quorum.controller(id))?.request(&request)?;
+        let response = connect(&quorum.layout.controller(id))?.request(&request)?;
         let first = response.topics.iter().flat_map(|topic| &topic.partitions).next();
         let (code, leader, epoch) = first.map_or((response.error_code, -1, -1), |partition| {
             (partition.error_code, partition.leader_id, partition.leader_epoch)

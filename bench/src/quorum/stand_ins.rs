@@ -37,7 +37,7 @@ impl StandIns {
     pub fn register(quorum: &Quorum<'_>) -> Result<Self, StartError> {
         let listener = TcpListener::bind("127.0.0.1:0").map_err(io_error("cannot open a port"))?;
         let port = listener.local_addr().map_err(io_error("cannot open a port"))?.port();
-        let mut client = connect(&quorum.controller(leader(quorum)?.0))?;
+        let mut client = connect(&quorum.layout.controller(leader(quorum)?.0))?;
         let features = features(&mut client)?;
         let mut epochs = Vec::new();
         for broker_id in BROKER_IDS {
@@ -45,7 +45,7 @@ impl StandIns {
             let id = Uuid(u128::from(broker_id.unsigned_abs()) << 64);
             let request = BrokerRegistrationRequest {
                 broker_id,
-                cluster_id: quorum.cluster_id.as_str().into(),
+                cluster_id: quorum.layout.cluster_id.as_str().into(),
                 incarnation_id: id,
                 listeners: vec![BrokerRegistrationRequestListener {
                     name: "PLAINTEXT".into(),

@@ -307,6 +307,19 @@ mod tests {
     }
 
     #[test]
+    fn latency_starts_at_the_scheduled_time_and_service_time_at_the_send() {
+        let mut recorder = Recorder::new(0..u64::MAX, &[]);
+        let (sent_ns, acked_ns) = (999_000_000, 1_000_000_000);
+        let acked = AckedBatch { records: 1000, bytes: 0, batch_bytes: 0, sent_ns, acked_ns };
+        recorder.record_ack(&acked, (0..1000).map(|ms| (ms * 1_000_000, 1)));
+        let LatencySummary { mean, p50, p90, p99, max, .. } = LatencySummary::of(&recorder.produce);
+        let found = [LatencySummary::of(&recorder.service_time).max, mean, p50, p90, p99, max];
+        for (us, ms) in found.into_iter().zip([1.0, 500.5, 500.0, 900.0, 990.0, 1000.0]) {
+            assert!((us / 1e3 / ms - 1.0).abs() < 0.003, "{us} µs instead of {ms} ms");
+        }
+    }
+
+    #[test]
     fn only_long_delays_count_as_stalls() {
         let mut recorder = Recorder::new(0..u64::MAX, &[]);
         for (records, delay_ns) in [(1, LATE_THRESHOLD_NS), (2, STALL_THRESHOLD_NS), (4, 1 << 30)] {

@@ -13,6 +13,7 @@ const STALL_US_MIN: f64 = 40_000.0;
 pub fn repeat_after_stall(run: impl Fn() -> (Value, String), check: impl Fn(&Value, &str)) {
     for attempt in 1..=ATTEMPTS_MAX {
         let (result, text) = run();
+        assert_no_duplicates(&result, &text);
         if attempt == ATTEMPTS_MAX || !shows_stall(&result) {
             return check(&result, &text);
         }
@@ -20,6 +21,13 @@ pub fn repeat_after_stall(run: impl Fn() -> (Value, String), check: impl Fn(&Val
             return;
         }
     }
+}
+
+/// A stall explains missing arrivals, but not additional ones.
+fn assert_no_duplicates(result: &Value, text: &str) {
+    let count = |side: &str| result[side]["latency_us"]["count"].as_u64().unwrap_or(0);
+    let readers = result["workload"]["groups"].as_u64().expect("a count").max(1);
+    assert!(count("end_to_end") <= count("produce") * readers, "{text}");
 }
 
 fn shows_stall(result: &Value) -> bool {

@@ -50,7 +50,7 @@ fn run_ends_when_all_threads_together_have_read_the_prefill() {
         text.contains(&format!("prefilled {} records", result["consume"]["records"])),
         "{text}"
     );
-    assert!(result["measured_s"].as_f64() < Some(299.0), "{text}");
+    assert!(result["measured_s"].as_f64().expect("a number") < 299.0, "{text}");
 }
 
 #[test]

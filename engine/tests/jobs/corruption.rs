@@ -16,7 +16,7 @@ use millrace_engine::partition::Partition;
 use millrace_engine::partition::epochs::LeaderEpochs;
 use millrace_engine::partition::find::Found;
 use millrace_engine::shard::call::{Isolation, ReadError};
-use millrace_engine::shard::event::{Event, Job, ScrubLog, ScrubSummary};
+use millrace_engine::shard::event::{Event, Job};
 use millrace_engine::storage::Storage;
 use millrace_engine::storage::StorageSettings;
 use millrace_engine::wal::replay::{self, RedoRecord};
@@ -43,8 +43,8 @@ pub struct WrittenLog {
     pub model: Rc<RefCell<Model>>,
     pub disk_image: DiskImage,
     pub segment_base_offsets: Vec<Offset>,
-    sealed: Vec<SealedSegment>,
-    epochs: LeaderEpochs,
+    pub sealed: Vec<SealedSegment>,
+    pub epochs: LeaderEpochs,
     pub end: Offset,
 }
 
@@ -459,61 +459,6 @@ fn check_tail_bit_flips(sampling: (usize, usize)) {
 #[test]
 fn flipped_bits_in_the_active_segment_affect_only_their_batch() {
     sampling_ranges(7 * 17).into_iter().for_each(check_tail_bit_flips);
-}
-
-impl WrittenLog {
-    /// Runs the scrub once. Returns its summary and the number of corrupt ranges.
-    async fn scrub(&self) -> (ScrubSummary, u64) {
-        let storage = Storage::new(self.env.clone(), settings(true));
-        let log = ScrubLog {
-            dir: partition_dir(),
-            segments: self.sealed.clone(),
-            epochs: self.epochs.clone(),
-        };
-        let job = Job::Scrub { logs: vec![log], bytes_per_second: 1 << 20 };
-        let Some(Event::Scrubbed(done)) = run_job(&storage, job).await.pop() else { panic!() };
-        assert_eq!((done.segments, done.failures), (self.sealed.len() as u64, 0));
-        (done, storage.corrupt_ranges())
-    }
-}
-
-#[test]
-fn scrub_finds_every_flipped_bit() {
-    let sim = Sim::new(6);
-    let env = sim.env(0);
-    let test = async move {
-        let written = WrittenLog::new(&env, 300).await;
-        let begin = env.now();
-        assert_eq!(written.scrub().await.1, 0);
-        let bytes: u64 = written.sealed.iter().map(|segment| segment.bytes).sum();
-        let duration_ms = env.now().ms_since(begin);
-        assert!(duration_ms >= bytes * 1_000 / (1 << 20), "faster than its limit");
-        for i in 0..200 {
-            let segment = written.sealed[env.random() as usize % written.sealed.len()];
-            let (offset, kind) = match i % 5 {
-                0 => (segment.base_offset, "index"),
-                1 => (segment.base_offset, "timeindex"),
-                2 => (segment.next_offset, "snapshot"),
-                _ => (segment.base_offset, "log"),
-            };
-            let name = format!("{offset:020}.{kind}");
-            let bytes = &written.disk_image[&name];
-            let bit = env.random() as usize % (bytes.len() * 8);
-            written.restore_files(&name, Some(&with_flipped_bit(bytes, bit))).await;
-            let (done, ranges) = written.scrub().await;
-            let found = match kind {
-                "log" => ranges,
-                "snapshot" => done.snapshots,
-                _ => done.indexes,
-            };
-            assert_eq!(found, 1, "bit {bit} of {name}: {done:?}");
-            // The scrub has repaired the index.
-            if kind.ends_with("index") {
-                assert_eq!(written.scrub().await.0.indexes, 0, "bit {bit} of {name}");
-            }
-        }
-    };
-    sim.run(test).expect("ends");
 }
 
 #[test]

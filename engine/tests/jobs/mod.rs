@@ -30,6 +30,8 @@ mod reads;
 #[cfg(test)]
 mod retention;
 #[cfg(test)]
+mod scrub;
+#[cfg(test)]
 mod shared_flushes;
 #[cfg(test)]
 mod test_shard;

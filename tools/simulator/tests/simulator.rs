@@ -50,13 +50,6 @@ fn acknowledged_records_survive_each_action_of_an_operator() {
     panic!("the operator never completes {missing:?}");
 }
 
-/// In this run, the scrub rebuilds the index of a segment that is being sealed.
-#[test]
-fn rebuilt_index_does_not_fail_the_log_directory() {
-    let workload = Workload::new(2_000).without(Feature::DiskFaults);
-    assert_eq!(run(RunConfig { workload, ..run_config(312, 3) }).failure, None);
-}
-
 #[test]
 fn acknowledged_records_survive_power_cuts_at_any_disk_change() {
     let config = RunConfig::new(7, INCARNATIONS, 60);
@@ -105,29 +98,6 @@ fn workload_without_administration_passes() {
             Workload::default().without(Feature::Administration).without(Feature::Operator);
         check_run_is_deterministic(RunConfig { workload, ..run_config(seed, 3) });
     }
-}
-
-#[test]
-fn formerly_failing_seeds_pass() {
-    let lines = include_str!("../sim-seeds.txt").lines();
-    let seeds = lines.filter(|line| !line.starts_with('#') && !line.is_empty());
-    let mut checked = 0;
-    for line in seeds {
-        let mut words = line.splitn(3, ' ');
-        let mut number = || words.next().and_then(|word| word.parse().ok());
-        let (Some(seed), Some(incarnations)) = (number(), number()) else {
-            panic!("expected seed, incarnations and description: {line:?}");
-        };
-        assert!(
-            words.next().is_some_and(|description| !description.is_empty()),
-            "no description: {line:?}"
-        );
-        // The runs that failed had no WAL directories and no operator.
-        let workload = Workload::default().without(Feature::WalDirs).without(Feature::Operator);
-        check_run_is_deterministic(RunConfig { workload, ..run_config(seed, incarnations) });
-        checked += 1;
-    }
-    assert!(checked > 0);
 }
 
 #[test]

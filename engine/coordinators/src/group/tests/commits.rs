@@ -1,7 +1,9 @@
 //! Committing, fetching and deleting offsets.
 
 use millrace_formats::types::Uuid;
+use millrace_metadata::record::RemoveTopic;
 
+use super::consumer::host::{Host, ORDERS};
 use super::harness::*;
 use crate::group::call::*;
 use crate::group::{GroupCall, GroupConfig, GroupReply};
@@ -237,4 +239,21 @@ fn offsets_of_deleted_topics_are_deleted() {
     assert_eq!(host.offsets(), [("b".into(), 0, 1)], "the deleted topic b had another id");
     let tombstones = host.log.iter().filter(|record| record.value.is_none()).count();
     assert_eq!(tombstones, 2);
+}
+
+#[test]
+fn new_topic_inherits_no_offset_if_a_crash_loses_the_tombstone() {
+    let mut host = Host::new();
+    let mut call = commit("", -1, 5);
+    call.topics[0].topic_id = ORDERS;
+    host.commit(call).unwrap();
+    host.reload();
+    assert_eq!(host.offsets(), orders(5));
+    host.auto_commit = false;
+    host.publish([RemoveTopic { topic_id: ORDERS }.into()]);
+    host.grow_topic("orders", Uuid(9), 1);
+    assert!(!host.in_flight.is_empty(), "the tombstone is not committed yet");
+    host.auto_commit = true;
+    host.reload();
+    assert_eq!(host.offsets(), []);
 }

@@ -27,7 +27,7 @@ def main(number: int, simulator: list[str]) -> int:
         outcomes.append(subprocess.run([*simulator, "--inject-each", fault], check=False).returncode == 0)
         print(f"{'ok  ' if outcomes[-1] else 'FAIL'} the simulator detects {fault} ({time.monotonic() - began:.1f} s)", flush=True)
     print(f"{outcomes.count(True)} passed, {outcomes.count(False)} failed")
-    return 0 if all(outcomes) else 1
+    return 0 if outcomes and all(outcomes) else 1
 
 
 if __name__ == "__main__":

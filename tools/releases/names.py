@@ -189,14 +189,16 @@ class Programs:
         files = self.work / archive.parent.name
         with tarfile.open(archive) as tar:
             tar.extractall(files, filter="data")
-        report = ["report", "--text", "--out", str(files / "report.html")]
-        commands = [[*report, str(files / name)] for name in ("run", "compare")]
-        commands += [["scenario", str(file), "--seed", "1", "--help"] for file in sorted(files.glob("scenarios/*.toml"))]
-        for command in commands:
+        for name in ("run", "compare"):
             try:
-                self.bench(*command)
+                self.bench("report", "--text", "--out", files / "report.html", files / name)
             except RuntimeError as error:
                 yield str(error)
+        for file in sorted((files / "scenarios").iterdir()):
+            # A command looks for its target only after it has validated all other flags.
+            output = self.bench("scenario", file, codes=(2,))
+            if "no target given" not in output:
+                yield f"{file.name} is not accepted: {output}"
         # This broker has other records in the topic, so any report shows that the file was loaded.
         output = self.bench("verify", "--bootstrap", self.bootstrap, "--check", "--state-file", files / "state",
                             "--json", files / "checked.json", codes=(1, 2, 5))

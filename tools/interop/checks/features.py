@@ -80,7 +80,9 @@ def default_cluster(context):
         wait_in_sync(context, "restart beside a share group")
         kafka.stop()
         consumed = share_consumer(ours)
-        expect("Processed a total of" in consumed and "Unsupported" not in consumed, f"the share consumer fails: {consumed}")
+        # The tool prints its total after any error. Only the wait for records may have ended it.
+        expect(re.search(r"terminating consumer process.*\s+\S+TimeoutException", consumed) and "Unsupported" not in consumed,
+               f"the share consumer fails: {consumed}")
         expect_classic_member_to_fail(context)
         kafka.start()
         wait_in_sync(context, "return of Kafka", 90)

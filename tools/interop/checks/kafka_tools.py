@@ -61,7 +61,7 @@ def invalid_topics(context):
     cases = [
         (("tools.twice", 1), "already exists"),
         (("tools/slash", 1), "is illegal|is invalid|Invalid"),
-        (("t" * 250, 1), "249"),
+        (("t" * 250, 1), "length 249"),
         (("tools.factor", 1, "--replication-factor", 3), "eplication factor"),
         (("tools.config", 1, "--config", "segment.bytes=much"), "Invalid value much for configuration segment.bytes"),
     ]
@@ -132,9 +132,11 @@ def groups(context):
     on(context, GROUPS, "--reset-offsets", "--group", "tools-lag", "--topic", "tools.lag",
        "--to-earliest", "--execute")
     expect(row() == (0, 10, 10), f"after the reset: {row()}")
-    on(context, GROUPS, "--delete-offsets", "--group", "tools-lag", "--topic", "tools.lag")
+    # The tool exits with 0 and names the group even if a deletion fails.
+    out = on(context, GROUPS, "--delete-offsets", "--group", "tools-lag", "--topic", "tools.lag")
+    expect(re.search(r"tools\.lag\s+0\s+Successful", out), f"output of --delete-offsets: {out}")
     out = on(context, GROUPS, "--delete", "--group", "tools-lag")
-    expect("tools-lag" in out, f"output of --delete: {out}")
+    expect("was successful" in out, f"output of --delete: {out}")
     expect("tools-lag" not in on(context, GROUPS, "--list").split(), "the group is still listed")
 
 

@@ -128,7 +128,7 @@ def one_fails(context):
                 reconnect(filler)
                 expect_acknowledged(context, filler.topic, filler.acked)
                 expect(send(filler, 50) == (50, set()), f"{filler.topic}: {filler.failed[-1:]}")
-            expect(all(error is None for error, _ in described(context).values()), "a log directory is offline")
+            expect([error for error, _ in described(context).values()] == [None, None], "a log directory is offline")
             code = broker.stop()
             lost = repair_one(context, broker, first, second)
         disk.unmount()

@@ -127,7 +127,9 @@ def alert_tests(_context):
 
 def expect_real_test_series(prometheus: Prometheus) -> None:
     """The alerts fire in their tests for series that a broker really has, with the same labels."""
-    for name, labels in TEST_SERIES.findall((FILES / "alerts_test.yml").read_text()):
+    tested = TEST_SERIES.findall((FILES / "alerts_test.yml").read_text())
+    expect(tested, "found no series in alerts_test.yml")
+    for name, labels in tested:
         if name.startswith("millrace_tls_"):
             continue
         expected = {"__name__", "job", *re.findall(r'(\w+)="', labels)}

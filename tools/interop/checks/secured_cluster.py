@@ -136,4 +136,4 @@ def documented_cluster(context: Context) -> None:
         first, second, other = (throttle_seconds(application, partition) for partition in (0, 0, 1))
         expect(95 < first < 105 and 95 < other < 105 and second > 120, f"the throttle times are {first}, {other} and {second} s")
         found = client.list_topics(TOPIC, timeout=60).topics[TOPIC].partitions.values()
-        expect(all(len(partition.isrs) == 2 for partition in found), "a follower has fallen behind")
+        expect([len(partition.isrs) for partition in found] == [2, 2], "a follower has fallen behind")

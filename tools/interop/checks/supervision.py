@@ -153,7 +153,7 @@ def stuck_shutdown_is_interrupted(context):
 
 @check("supervision: SIGTERM under load shuts down cleanly within 5 s and loses no acknowledged record", **ONLY)
 def stop_under_load(context):
-    topic, acked, errors = "stop.load", [], []
+    topic, acked, errors, is_writing = "stop.load", [], [], threading.Event()
     with context.fresh({**TEST_SETTINGS, "num.partitions": "8"}) as broker:
         with wire.Connection(broker.port) as connection:
             wire.created(connection.call(wire.CREATE_TOPICS, 4, wire.create_topic(topic, partitions=8)))
@@ -171,6 +171,7 @@ def stop_under_load(context):
                             errors.append(error)
                             return
                         count += 1
+                        is_writing.set()
             except (ConnectionError, OSError):
                 pass
             finally:
@@ -179,6 +180,7 @@ def stop_under_load(context):
         threads = [threading.Thread(target=produce, args=(partition,)) for partition in range(8)]
         for thread in threads:
             thread.start()
+        expect(is_writing.wait(20), f"no batch is acknowledged: {errors}")
         time.sleep(3)
         began = time.monotonic()
         expect(broker.stop(20) == 0, "the shutdown was not clean")
@@ -186,6 +188,7 @@ def stop_under_load(context):
         for thread in threads:
             thread.join(5)
         context.note(f"{sum(count for _, count in acked)} batches of 20 kB, stopped in {seconds:.2f} s")
+        expect(len(acked) == len(threads), f"producers have not ended: {acked}")
         expect(seconds < 5, f"the shutdown took {seconds:.1f} s")
         expect(not set(errors) - {6, 7, 56}, f"unexpected produce errors: {set(errors)}")
         broker.start()

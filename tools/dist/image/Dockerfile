@@ -7,9 +7,9 @@ RUN apt-get update && apt-get install -y --no-install-recommends busybox ca-cert
 WORKDIR /source
 COPY . .
 ARG MILLRACE_COMMIT
-RUN cargo build --release --locked -p millrace -p millrace-tools \
-    && strip target/release/millrace target/release/millrace-tools \
-    && tools/dist/image/rootfs.py --binaries target/release --output /rootfs.tar \
+RUN cargo build --profile dist --locked -p millrace -p millrace-tools \
+    && strip target/dist/millrace target/dist/millrace-tools \
+    && tools/dist/image/rootfs.py --binaries target/dist --output /rootfs.tar \
     && mkdir /rootfs \
     && tar --extract --numeric-owner --file /rootfs.tar --directory /rootfs
 

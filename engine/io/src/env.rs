@@ -3,6 +3,7 @@
 use std::io;
 use std::ops::Range;
 use std::path::Path;
+use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -28,6 +29,9 @@ real_or_simulated! {
     #[derive(Clone)]
     EnvFile(RingFile, SimFile)
 }
+
+/// An operation on a path. It is boxed, so that its code and its destructor are not compiled into each of its many callers.
+type PathOperation<'a, T> = Pin<Box<dyn Future<Output = io::Result<T>> + 'a>>;
 
 impl Env {
     /// Returns the shard's index.
@@ -73,6 +77,7 @@ impl Env {
 
     /// Starts a task on this shard's thread.
     pub fn spawn(&self, task: impl Future<Output = ()> + 'static) {
+        let task = Box::pin(task);
         dispatch!(self, it => it.spawn(task))
     }
 
@@ -164,85 +169,99 @@ impl Env {
     }
 
     /// Opens a file for direct I/O.
-    pub async fn open(&self, path: &Path, mode: OpenMode) -> io::Result<EnvFile> {
-        match self {
-            Self::Ring(it) => it.file_system().open(path, mode).await.map(EnvFile::Ring),
-            #[cfg(feature = "simulation")]
-            Self::Sim(it) => it.open(path, mode).await.map(EnvFile::Sim),
-        }
+    pub fn open<'a>(&'a self, path: &'a Path, mode: OpenMode) -> PathOperation<'a, EnvFile> {
+        Box::pin(async move {
+            match self {
+                Self::Ring(it) => it.file_system().open(path, mode).await.map(EnvFile::Ring),
+                #[cfg(feature = "simulation")]
+                Self::Sim(it) => it.open(path, mode).await.map(EnvFile::Sim),
+            }
+        })
     }
 
     /// Reads a small file as a whole, such as a checkpoint, snapshot or index. Returns `InvalidData` if it is
     /// larger than `bytes_max`.
-    pub async fn read_file(&self, path: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
-        dispatch!(self, it => it.file_system().read_file(path, bytes_max).await)
+    pub fn read_file<'a>(&'a self, path: &'a Path, bytes_max: usize) -> PathOperation<'a, Vec<u8>> {
+        Box::pin(
+            async move { dispatch!(self, it => it.file_system().read_file(path, bytes_max).await) },
+        )
     }
 
     /// Replaces a small file atomically and durably: writes and flushes a file with the suffix `.tmp`,
     /// renames it, and flushes the directory.
-    pub async fn write_file_atomically(&self, path: &Path, bytes: Bytes) -> io::Result<()> {
-        dispatch!(self, it => it.file_system().write_file_atomically(path, bytes).await)
+    pub fn write_file_atomically<'a>(
+        &'a self,
+        path: &'a Path,
+        bytes: Bytes,
+    ) -> PathOperation<'a, ()> {
+        Box::pin(async move {
+            dispatch!(self, it => it.file_system().write_file_atomically(path, bytes).await)
+        })
     }
 
     /// Creates a small file, after removing any file of that name. Neither its name nor its content is durable before
     /// [`Env::sync_file_system`].
-    pub async fn write_unflushed(&self, path: &Path, bytes: Bytes) -> io::Result<()> {
-        dispatch!(self, it => it.file_system().write_unflushed(path, bytes).await.map(drop))
+    pub fn write_unflushed<'a>(&'a self, path: &'a Path, bytes: Bytes) -> PathOperation<'a, ()> {
+        Box::pin(async move {
+            dispatch!(self, it => it.file_system().write_unflushed(path, bytes).await.map(drop))
+        })
     }
 
     /// Creates a directory whose parent exists. Returns false if it exists already. This is not durable before [`Env::sync_dir`].
-    pub async fn create_one_dir(&self, path: &Path) -> io::Result<bool> {
-        dispatch!(self, it => it.file_system().create_one_dir(path).await)
+    pub fn create_one_dir<'a>(&'a self, path: &'a Path) -> PathOperation<'a, bool> {
+        Box::pin(async move { dispatch!(self, it => it.file_system().create_one_dir(path).await) })
     }
 
     /// Creates a directory and missing parents, durably. Succeeds if it exists already.
-    pub async fn create_dir(&self, path: &Path) -> io::Result<()> {
-        dispatch!(self, it => it.file_system().create_dir(path).await)
+    pub fn create_dir<'a>(&'a self, path: &'a Path) -> PathOperation<'a, ()> {
+        Box::pin(async move { dispatch!(self, it => it.file_system().create_dir(path).await) })
     }
 
     /// Asks btrfs to overwrite the files that are created in a directory from now on in place, which needs no free space. Other file
     /// systems do that anyway, or cannot.
-    pub async fn disable_copy_on_write(&self, dir: &Path) -> io::Result<()> {
-        match self {
-            Self::Ring(it) => it.file_system().disable_copy_on_write(dir).await,
-            #[cfg(feature = "simulation")]
-            Self::Sim(_) => Ok(()),
-        }
+    pub fn disable_copy_on_write<'a>(&'a self, dir: &'a Path) -> PathOperation<'a, ()> {
+        Box::pin(async move {
+            match self {
+                Self::Ring(it) => it.file_system().disable_copy_on_write(dir).await,
+                #[cfg(feature = "simulation")]
+                Self::Sim(_) => Ok(()),
+            }
+        })
     }
 
     /// Returns the entries of a directory, sorted by name.
-    pub async fn list_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
-        dispatch!(self, it => it.file_system().list_dir(path).await)
+    pub fn list_dir<'a>(&'a self, path: &'a Path) -> PathOperation<'a, Vec<DirEntry>> {
+        Box::pin(async move { dispatch!(self, it => it.file_system().list_dir(path).await) })
     }
 
     /// Removes a file.
-    pub async fn remove_file(&self, path: &Path) -> io::Result<()> {
-        dispatch!(self, it => it.file_system().remove_file(path).await)
+    pub fn remove_file<'a>(&'a self, path: &'a Path) -> PathOperation<'a, ()> {
+        Box::pin(async move { dispatch!(self, it => it.file_system().remove_file(path).await) })
     }
 
     /// Removes a directory with everything in it.
-    pub async fn remove_dir(&self, path: &Path) -> io::Result<()> {
-        dispatch!(self, it => it.file_system().remove_dir(path).await)
+    pub fn remove_dir<'a>(&'a self, path: &'a Path) -> PathOperation<'a, ()> {
+        Box::pin(async move { dispatch!(self, it => it.file_system().remove_dir(path).await) })
     }
 
     /// Renames a file or directory. This is not durable before [`Env::sync_dir`] of both directories.
-    pub async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        dispatch!(self, it => it.file_system().rename(from, to).await)
+    pub fn rename<'a>(&'a self, from: &'a Path, to: &'a Path) -> PathOperation<'a, ()> {
+        Box::pin(async move { dispatch!(self, it => it.file_system().rename(from, to).await) })
     }
 
     /// Gives a file a second name. This is not durable before [`Env::sync_dir`] of the new name's directory.
-    pub async fn link_file(&self, from: &Path, to: &Path) -> io::Result<()> {
-        dispatch!(self, it => it.file_system().link_file(from, to).await)
+    pub fn link_file<'a>(&'a self, from: &'a Path, to: &'a Path) -> PathOperation<'a, ()> {
+        Box::pin(async move { dispatch!(self, it => it.file_system().link_file(from, to).await) })
     }
 
     /// Makes creations, renames and removals in a directory durable.
-    pub async fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        dispatch!(self, it => it.file_system().sync_dir(path).await)
+    pub fn sync_dir<'a>(&'a self, path: &'a Path) -> PathOperation<'a, ()> {
+        Box::pin(async move { dispatch!(self, it => it.file_system().sync_dir(path).await) })
     }
 
     /// Identifies the file system of a file or directory. Returns `None` if [`Env::sync_file_system`] is not reliable there.
-    pub async fn flushable_file_system(&self, path: &Path) -> io::Result<Option<u64>> {
-        dispatch!(self, it => it.flushable_file_system(path).await)
+    pub fn flushable_file_system<'a>(&'a self, path: &'a Path) -> PathOperation<'a, Option<u64>> {
+        Box::pin(async move { dispatch!(self, it => it.flushable_file_system(path).await) })
     }
 
     /// Makes all completed changes on the file system of `file` durable. Fails if any write to that file system has failed in the

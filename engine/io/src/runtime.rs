@@ -9,6 +9,7 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use futures_lite::future::BoxedLocal;
 use glommio::{GlommioError, LocalExecutor, LocalExecutorBuilder, Placement};
 use millrace_formats::types::ShardId;
 use rustix::thread::{CpuSet, sched_setaffinity};
@@ -80,6 +81,8 @@ pub struct Runtime {
     threads: Vec<JoinHandle<()>>,
 }
 
+type Main = Box<dyn FnOnce(Env) -> BoxedLocal<()> + Send>;
+
 impl Runtime {
     /// Starts a thread for each shard and runs the shard's main task on it. A shard ends when its main task
     /// does. Returns when all shards have started. A panic in any task ends the process.
@@ -91,6 +94,11 @@ impl Runtime {
         M: FnOnce(Env) -> F + Send + 'static,
         F: Future<Output = ()> + 'static,
     {
+        let boxed = |main: M| -> Main { Box::new(|env| Box::pin(async move { main(env).await })) };
+        Self::start_boxed(shards.into_iter().map(|(spec, main)| (spec, boxed(main))).collect())
+    }
+
+    fn start_boxed(shards: Vec<(ShardSpec, Main)>) -> Result<Self, StartError> {
         if shards.iter().any(|(spec, _)| spec.backend == Backend::IoUring) {
             check_io_uring_support()?;
         }
@@ -189,15 +197,12 @@ fn build_env(spec: &ShardSpec) -> Result<RingEnv, StartError> {
 
 /// The body of a shard's thread. Reports its NUMA node and its pool through `started`, and then waits until it is
 /// `released`.
-fn run_shard<M, F>(
+fn run_shard(
     spec: ShardSpec,
-    main: M,
+    main: Main,
     started: &Sender<Result<(u32, Arc<Pool>), StartError>>,
     released: &Receiver<()>,
-) where
-    M: FnOnce(Env) -> F + 'static,
-    F: Future<Output = ()> + 'static,
-{
+) {
     let built = prepare_thread(&spec).and_then(|executor| Ok((executor, build_env(&spec)?)));
     drop(spec);
     let (glommio, env) = match built {
@@ -215,7 +220,7 @@ fn run_shard<M, F>(
     let shard = async move {
         let ring = env.ring().clone();
         start_reactor(&ring);
-        ShardTask::new(ring.clone(), async move { main(Env::Ring(env)).await }).await;
+        ShardTask { ring: ring.clone(), future: main(Env::Ring(env)) }.await;
         if let Err(error) = ring.stop() {
             tracing::error!(%error, "cannot wait for the operations of a stopped shard");
         }

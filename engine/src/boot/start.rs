@@ -229,7 +229,20 @@ where
 ///
 /// # Errors
 /// On shard 0, if a log directory cannot be used.
-pub async fn run_shard(
+pub fn run_shard(
+    env: Env,
+    queues: ShardQueues,
+    settings: Arc<EngineSettings>,
+    signals: BrokerSignals,
+    cluster: Option<ClusterHooks>,
+    serve: ShardServer,
+    report: &Sender<Result<BrokerIdentity, BootError>>,
+) -> Pin<Box<dyn Future<Output = Result<ShardShutdown, BootError>> + '_>> {
+    // The body of an `async fn` is compiled in each crate that awaits it, and this one reaches most of the engine.
+    Box::pin(boot_and_run(env, queues, settings, signals, cluster, serve, report))
+}
+
+async fn boot_and_run(
     env: Env,
     queues: ShardQueues,
     settings: Arc<EngineSettings>,

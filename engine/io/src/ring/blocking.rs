@@ -1,6 +1,7 @@
 //! Helper threads for work that would block the shard: system calls that backends have no operation for, such as listing a
 //! directory, and long computations.
 
+use std::any::Any;
 use std::cell::OnceCell;
 use std::io;
 use std::io::Write;
@@ -13,7 +14,8 @@ use super::core::Ring;
 use super::descriptor::SharedFd;
 use super::sys;
 
-type Job = Box<dyn FnOnce() + Send>;
+type Job<T = ()> = Box<dyn FnOnce() -> T + Send>;
+type AnyResult = Box<dyn Any + Send>;
 
 /// How a helper thread competes with shards for processors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,6 +77,11 @@ impl BlockingThread {
         &self,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
+        let result = self.run_boxed(Box::new(|| Box::new(job()))).await?;
+        Ok(*result.downcast().expect("the result is that of the job"))
+    }
+
+    async fn run_boxed(&self, job: Job<AnyResult>) -> io::Result<AnyResult> {
         let (result_sender, result) = mpsc::channel();
         // The thread signals the end of the job through an eventfd.
         let done = Arc::new(self.ring.retry(async || sys::eventfd()).await?);

@@ -1,12 +1,12 @@
 //! [`Env`](crate::Env) over a shard's io_uring or epoll.
 
-use std::future::Future;
 use std::io;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use futures_lite::future::BoxedLocal;
 use millrace_formats::types::{Nanos, ShardId, TimestampMs};
 
 use super::blocking::{BlockingThread, ThreadPriority};
@@ -107,7 +107,7 @@ impl RingEnv {
         sys::random()
     }
 
-    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + 'static) {
+    pub(crate) fn spawn(&self, task: BoxedLocal<()>) {
         spawn(&self.0.ring, task);
     }
 

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures_lite::future::yield_now;
+use futures_lite::future::{BoxedLocal, yield_now};
 use millrace_formats::types::Nanos;
 
 use super::core::Ring;
@@ -41,8 +41,8 @@ pub(crate) fn start_reactor(ring: &Ring) {
 }
 
 /// Starts a task of the shard. It first runs after the caller has yielded.
-pub(super) fn spawn(ring: &Ring, task: impl Future<Output = ()> + 'static) {
-    spawn_untracked(ring, ShardTask::new(ring.clone(), task));
+pub(super) fn spawn(ring: &Ring, task: BoxedLocal<()>) {
+    spawn_untracked(ring, ShardTask { ring: ring.clone(), future: task });
 }
 
 /// Submits queued operations as soon as the tasks that are runnable now have run. File threads need no submission.
@@ -51,12 +51,13 @@ pub(crate) fn submit_early(ring: &Ring) {
         return;
     }
     let own = ring.clone();
-    spawn(ring, async move {
+    let submit = async move {
         if own.has_work() {
             // The reactor delivers the completions, and reports it if the ring is unusable.
             drop(own.enter(WaitMode::NoWait));
         }
-    });
+    };
+    spawn(ring, Box::pin(submit));
 }
 
 /// Unlike glommio's `spawn_local`, this never runs the task within the call.
@@ -157,23 +158,17 @@ async fn watch_eventfd(ring: Ring) {
 }
 
 /// A task of a shard. It counts its polls for the reactor, and ends the process if it panics.
-pub(crate) struct ShardTask<F> {
-    ring: Ring,
-    future: F,
+pub(crate) struct ShardTask {
+    pub(crate) ring: Ring,
+    pub(crate) future: BoxedLocal<()>,
 }
 
-impl<F: Future<Output = ()>> ShardTask<Pin<Box<F>>> {
-    pub(crate) fn new(ring: Ring, future: F) -> Self {
-        Self { ring, future: Box::pin(future) }
-    }
-}
-
-impl<F: Future<Output = ()> + Unpin> Future for ShardTask<F> {
+impl Future for ShardTask {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         self.ring.count_poll();
-        let future = Pin::new(&mut self.future);
+        let future = self.future.as_mut();
         match catch_unwind(AssertUnwindSafe(|| future.poll(cx))) {
             Ok(poll) => poll,
             Err(_) => exit_after_panic(),

@@ -1,6 +1,6 @@
 //! [`Env`](crate::Env) and [`File`] of a simulated machine.
 
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_lite::future::BoxedLocal;
 use millrace_base::limits::BLOCK_BYTES;
 use millrace_formats::types::{Nanos, ShardId, TimestampMs};
 
@@ -363,7 +364,7 @@ impl SimEnv {
         self.world.random()
     }
 
-    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + 'static) {
+    pub(crate) fn spawn(&self, task: BoxedLocal<()>) {
         self.world.spawn(self.shard.id, task);
     }
 

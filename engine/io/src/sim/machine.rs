@@ -181,10 +181,8 @@ impl Sim {
     pub fn run<T: 'static>(&self, future: impl Future<Output = T> + 'static) -> Result<T, Stalled> {
         let result = Rc::new(RefCell::new(None));
         let cell = Rc::clone(&result);
-        self.world.spawn(0, async move {
-            let value = future.await;
-            *cell.borrow_mut() = Some(value);
-        });
+        let task = async move { drop(cell.replace(Some(future.await))) };
+        self.world.spawn(0, Box::pin(task));
         let mut steps = 0;
         loop {
             if let Some(value) = result.borrow_mut().take() {

@@ -189,10 +189,10 @@ impl World {
         self.prng.borrow_mut().below(bound)
     }
 
-    pub(super) fn spawn(&self, shard: ShardId, task: impl Future<Output = ()> + 'static) {
+    pub(super) fn spawn(&self, shard: ShardId, task: Task) {
         let id = self.allocate_id();
         self.trace(&[1, u64::from(shard), id]);
-        self.tasks.borrow_mut().insert(id, (shard, Box::pin(task)));
+        self.tasks.borrow_mut().insert(id, (shard, task));
         self.ready.push(id);
     }
 

@@ -37,7 +37,7 @@ macro_rules! administrative {
                 {
                     let subjects = list($subjects);
                     $(let subjects = if $name.$validate_only { format!("only validate {subjects}") } else { subjects };)?
-                    return log_at_end::<m::$request>(node, context, subjects, response);
+                    return log_at_end(result::<m::$request>, node, context, subjects, response);
                 }
             )*
             response
@@ -137,7 +137,8 @@ impl Drop for Line {
     }
 }
 
-fn log_at_end<R: Request + 'static>(
+fn log_at_end(
+    result: fn(i16, Frame) -> Option<String>,
     node: &Service,
     context: &RequestContext,
     subjects: String,
@@ -148,7 +149,7 @@ fn log_at_end<R: Request + 'static>(
         let mut line = line;
         let outcome = response.await;
         if let Outcome::Response(frame) = &outcome {
-            line.result = result::<R>(line.context.version(), frame.clone());
+            line.result = result(line.context.version(), frame.clone());
         }
         outcome
     })

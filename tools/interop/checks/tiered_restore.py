@@ -65,6 +65,14 @@ def wait_for_uploads(node: Broker, *topics: str) -> None:
     until(is_uploaded, lambda: f"the bucket is behind: {last}", 60)
 
 
+def stall_slow_topic(context: Context, node: Broker, lag_seconds: int = 8) -> None:
+    """Ends its uploads after the transactions so far. A cut may precede them by half of the later lag, so this pauses for that long."""
+    wait_for_uploads(node)
+    disable_uploads(context, "slow", "true")
+    time.sleep(lag_seconds / 2)
+    wait_for_uploads(node)
+
+
 def create_topics(context: Context, replicas: int = 1) -> None:
     for topic, partitions in ("input", 1), ("fast", 2), ("slow", 1):
         confluent.create(context, topic, partitions, TIERED, replicas)
@@ -159,11 +167,7 @@ def whole_node(context: Context) -> None:
         tool("acls", "--add --allow-principal User:ada --operation Read --topic fast")
         tool("configs", "--alter --user ada --add-config SCRAM-SHA-256=[password=secret]")
         transact(context, range(5))
-        wait_for_uploads(node)
-        disable_uploads(context, "slow", "true")
-        # Thinning may remove any two rounds, so more of them have to lie between the transactions.
-        wait_for_uploads(node)
-        wait_for_uploads(node)
+        stall_slow_topic(context, node)
         transact(context, range(5, 8))
         client, plain = confluent.admin(context), confluent.consumer(context, "plain")
         wait_for_all(client.delete_records([TopicPartition("input", 0, 3)]))
@@ -303,9 +307,7 @@ def whole_cluster(context: Context) -> None:
             context.note(f"{count} of 100 transactions, {[row['aborted_transactions'] for row in reports[0]['partitions']]} aborted")
             first.stop()
             transact(context, range(count, count + 10))
-            wait_for_uploads(first)
-            disable_uploads(context, "slow", "true")
-            wait_for_uploads(first)
+            stall_slow_topic(context, first)
             transact(context, range(count + 10, count + 30))
             wait_for_uploads(first, "fast")
             lose(*cluster.nodes)

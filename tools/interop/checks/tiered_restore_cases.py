@@ -32,6 +32,7 @@ from .tiered_restore import (
     restore,
     rows,
     single_node,
+    stall_slow_topic,
     transact,
     wait_for_uploads,
 )
@@ -76,8 +77,7 @@ def expired_producers(context: Context) -> None:
     with single_node(context, settings={"producer.id.expiration.ms": 2000, "producer.id.expiration.check.interval.ms": 100}) as node:
         create_topics(context)
         transact(context, range(3))
-        wait_for_uploads(node)
-        disable_uploads(context, "slow", "true")
+        stall_slow_topic(context, node, lag_seconds=20)
         transact(context, range(3, 6))
         time.sleep(3)
         node.stop()
@@ -96,8 +96,7 @@ def second_thoughts(context: Context) -> None:
     with single_node(context) as node:
         create_topics(context)
         transact(context, range(3))
-        wait_for_uploads(node)
-        disable_uploads(context, "slow", "true")
+        stall_slow_topic(context, node)
         transact(context, range(3, 6))
         wait_for_uploads(node, "fast", "input")
         lose(node)

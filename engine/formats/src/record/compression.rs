@@ -218,6 +218,8 @@ pub fn compress(
         CompressionType::None => Ok(plain.to_vec()),
         CompressionType::Gzip => {
             let level = level.and_then(|l| u32::try_from(l).ok()).filter(|&l| l <= 9).unwrap_or(6);
+            // Level 1 of zlib-rs has only fixed Huffman codes, which enlarge random data by 5 %. Its level 2 is like zlib's level 1.
+            let level = if level == 1 { 2 } else { level };
             let out = Vec::with_capacity(plain.len() / 4);
             let mut encoder = flate2::write::GzEncoder::new(out, flate2::Compression::new(level));
             encoder.write_all(plain).map_err(failed)?;

@@ -101,6 +101,17 @@ fn invalid_batches_are_rejected_before_the_conversion() {
 }
 
 #[test]
+fn no_gzip_level_enlarges_random_data() {
+    let next = |state: &u32| Some(state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223));
+    let states = std::iter::successors(Some(7), next).take(100_000);
+    let noise: Vec<_> = states.map(|state| state.to_be_bytes()[0]).collect();
+    for level in 1..=9 {
+        let size = compress(CompressionType::Gzip, Some(level), &noise).unwrap().len();
+        assert!(size < noise.len() + 200, "{size} bytes at level {level}");
+    }
+}
+
+#[test]
 fn compression_levels_have_an_effect() {
     // Text with repetitions at all distances, generated from a simple recurrence.
     let mut state = 7_u32;

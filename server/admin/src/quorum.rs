@@ -70,9 +70,15 @@ impl Quorum {
 pub struct Fetches(BTreeMap<NodeId, BTreeSet<i64>>);
 
 impl Fetches {
+    /// Our controllers compute the time from two clocks, so that of the same fetch varies.
+    const JITTER_MS: u64 = 10;
+
     pub fn note(&mut self, voters: &[Replica]) {
         for voter in voters {
-            self.0.entry(voter.replica_id).or_default().insert(voter.last_fetch_timestamp);
+            let times = self.0.entry(voter.replica_id).or_default();
+            if times.iter().all(|it| it.abs_diff(voter.last_fetch_timestamp) > Self::JITTER_MS) {
+                times.insert(voter.last_fetch_timestamp);
+            }
         }
     }
 

@@ -99,6 +99,7 @@ mod tests {
     fn an_isolated_or_new_leader_proves_nothing() {
         assert_eq!(trusted(5, &[[100, 90, 95], [500, 90, 95], [900, 90, 95]]), None);
         assert_eq!(trusted(5, &[[100, 90, 95], [500, 91, 95], [900, 92, 95]]), None);
+        assert_eq!(trusted(5, &[[100, 90, 95], [500, 150, 95], [900, 151, 95]]), None);
         assert_eq!(trusted(-1, &[[100, 90, 95], [200, 150, 150], [300, 250, 250]]), None);
         assert_eq!(trusted(5, &[[100]]), Some(0));
     }

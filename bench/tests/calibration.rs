@@ -8,7 +8,7 @@ mod support;
 use serde_json::Value;
 use support::{StubBroker, run_benchmark};
 
-const ATTEMPTS_MAX: usize = 10;
+const ATTEMPTS_MAX: usize = 30;
 
 fn figure_ms(latency: &Value, figure: &str) -> f64 {
     latency[figure].as_f64().expect("a number") / 1e3

@@ -201,6 +201,18 @@ def java_clients(context):
     expect(counts == [1000, 1000] and result["errors"] == 0, f"{counts} latencies and {result['errors']} errors")
 
 
+@check("bench: clusters --quorum measures combined nodes and controllers of both products", needs=("jars",), stage=FRESH, long=True,
+       seconds=620, targets=MILLRACE)
+def quorums(context):
+    out = context.work / "quorums.json"
+    bench("clusters", "millrace", "kafka", "--quorum", "start,footprint", "--footprint-partitions", "1", "--quorum-duration", "1s",
+          "--cluster-libraries", provision.JARS, "--no-memory-warmer", "--data-dir", context.work / "data", "--json", out, seconds=600)
+    results = json.loads(out.read_text())
+    # An idle controller may use less than one tick of CPU time.
+    measured = [[it["unit"] for it in result["figures"] if it["values"][0] > 0 or it["unit"] == "cores"] for result in results]
+    expect(measured == [["seconds", "cores", "bytes", "bytes"]] * 2, f"figures are missing or zero: {results}")
+
+
 @check("bench: scenario disk-full stops writing and finds every acknowledged record", needs=("loop",), stage=FRESH,
        seconds=90, targets=MILLRACE, quick=False)
 def disk_full(context):

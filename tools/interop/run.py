@@ -35,8 +35,8 @@ def options():
     parser.add_argument("--long", action="store_true", help="also run the checks that take minutes")
     parser.add_argument("--basic", action="store_true", help="run only the checks of `tools/test`, which need no root")
     parser.add_argument("--part", action="append", default=[], choices=suites.PARTS, help="run only this part of --long (can be repeated)")
-    parser.add_argument("--jobs", type=int, default=2, metavar="N",
-                        help="run N checks at once (default: 2, because many checks mostly wait)")
+    parser.add_argument("--jobs", type=int, metavar="N",
+                        help="run N checks at once (default: 3, because many checks mostly wait; 2 with --long)")
     parser.add_argument("--list", action="store_true", help="list all checks, or those that other flags select, and exit")
     parser.add_argument("--keep", action="store_true", help="keep the data directories and logs of checks that pass")
     return parser.parse_args()
@@ -47,7 +47,7 @@ class Run:
 
     def __init__(self, arguments, selected):
         self.target = targets.TARGETS[arguments.target]
-        self.selected, self.jobs = selected, max(1, arguments.jobs)
+        self.selected, self.jobs = selected, max(1, arguments.jobs or (2 if arguments.long else 3))
         self.work = provision.CACHE / "run" / f"{arguments.target}-{os.getpid()}"
         self.keeps = arguments.keep
         self.results = []

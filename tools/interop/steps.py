@@ -2,7 +2,7 @@
 """Tests millrace.
 
     tools/test                     unit tests, the simulator, and an unmodified client for every capability; needs no root
-    tools/test --gate              also formatting, linters and the remaining client checks; this is .ci/run
+    tools/test --gate              also formatting, linters, more simulations and the remaining client checks; this is .ci/run
     tools/test --long              also the checks that take minutes, with seeds from the commit
     tools/test --part tiering      one part of --long
     tools/test --list              prints the commands and client checks that the other flags select, and runs none
@@ -68,8 +68,10 @@ NEEDS = {"unit": "build", "clients": "programs", "simulate": "simulator"}
 DOWNLOADS = ["lint", "provision"]
 # Steps that only need processor time. They run beside the tests, which often wait, and yield to them.
 SIMULATIONS = ["simulator", "simulate"]
-# Steps that read the source code. Plain `tools/test` leaves them to the gate.
+# Steps that read the source code.
 LINTS = ["fmt", "tidy", "lint", "clippy"]
+# Plain `tools/test` leaves these out. The step `simulator` has each kind of simulation, with fewer seeds.
+GATE_ONLY = [*LINTS, "simulate"]
 PROGRESS_SECONDS = 60
 
 
@@ -145,7 +147,7 @@ def plan(arguments):
         part = long_parts()[arguments.part]
         chosen, table = set(part), STEPS | {"simulator": [[*SIMULATOR_TESTS, "--no-run"]]} | part
     elif arguments.basic:
-        chosen -= set(LINTS)
+        chosen -= set(GATE_ONLY)
         table["provision"] = [[*STEPS["provision"][0], *sorted(suites.BASIC_NEEDS)]]
     for pattern in (only for only in arguments.only if only not in STEPS):
         extra += ["--only", pattern]
@@ -258,7 +260,7 @@ def main():
     for step in steps:
         say(step.verdict())
     if arguments.basic:
-        say(f".ci/run also runs these steps: {', '.join(LINTS)}")
+        say(f".ci/run also runs these steps: {', '.join(GATE_ONLY)}")
     passed, failed, skipped = (sum(getattr(step, kind) for step in steps) for kind in ("passed", "failed", "skipped"))
     say(f"{passed} passed, {failed} failed, {skipped} skipped{''.join(step.skip_reasons for step in steps)}")
     return 1 if failed else 0

@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     fn member(builder: GzBuilder, plain: &[u8]) -> Vec<u8> {
-        let mut encoder = builder.write(Vec::new(), Compression::fast());
+        let mut encoder = builder.write(Vec::new(), Compression::default());
         encoder.write_all(plain).unwrap();
         encoder.finish().unwrap()
     }

@@ -34,6 +34,8 @@ mod remote_reads;
 mod repeated_warnings;
 mod stages;
 mod supervisor;
+#[cfg(test)]
+mod test_requests;
 mod tiering;
 mod tiering_calls;
 mod tls_stream;

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::rc::Rc;
 
-use millrace_formats::codec::{Records, Str};
+use millrace_formats::codec::Str;
 use millrace_formats::types::{Nanos, Uuid};
 use millrace_metadata::group_config::DEAD_LETTER_TOPIC;
 
@@ -19,6 +19,7 @@ use crate::api::{RequestError, SERVED, dispatch, simulated_broker};
 use crate::protocol::ApiKey;
 use crate::protocol::frame::{SIZE_BYTES, request_frame};
 use crate::protocol::messages::{self as m, Request};
+use crate::test_requests;
 
 const TOPIC: &str = "orders";
 const GROUP: &str = "billing";
@@ -89,14 +90,7 @@ fn metadata(topics: Option<&[&str]>) -> m::MetadataRequest {
 }
 
 fn produce() -> m::ProduceRequest {
-    let records = Some(Records::new());
-    let partition = m::produce::ProduceRequestPartition { index: 0, records };
-    let topic = m::produce::ProduceRequestTopic {
-        name: TOPIC.into(),
-        partition_data: vec![partition],
-        topic_id: Uuid::ZERO,
-    };
-    m::ProduceRequest { acks: -1, topic_data: vec![topic], ..Default::default() }
+    test_requests::produce(TOPIC, -1, 0, [(0, bytes::Bytes::new())])
 }
 
 #[test]
@@ -440,12 +434,7 @@ fn handlers_check_the_permissions_that_their_apis_declare() {
         let mut seen = CheckedPermissions::new();
         check_transaction_coordinator(&client, &mut seen).await;
         let group = || Str::from(GROUP);
-        let new_topic = vec![m::create_topics::CreateTopicsRequestTopic {
-            name: "new".into(),
-            num_partitions: 1,
-            replication_factor: 1,
-            ..Default::default()
-        }];
+        let new_topic = test_requests::create_topic("new", 1, 1).topics;
         let offsets = m::offset_fetch::OffsetFetchRequestGroup {
             group_id: group(),
             topics: Some(topics!(offset_fetch::OffsetFetchRequestGroupTopic { name })),

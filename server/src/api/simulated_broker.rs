@@ -24,11 +24,11 @@ use crate::cluster::forwarding::Controllers;
 use crate::metrics::Counters;
 use crate::protocol::frame::{SIZE_BYTES, request_frame};
 use crate::protocol::header::get_response_header;
-use crate::protocol::messages::create_topics::CreateTopicsRequestTopic;
 use crate::protocol::messages::streams_group_heartbeat::{
     StreamsSubtopology, StreamsTopicInfo, StreamsTopology,
 };
-use crate::protocol::messages::{CreateTopicsRequest, CreateTopicsResponse, Request};
+use crate::protocol::messages::{CreateTopicsResponse, Request};
+use crate::test_requests;
 
 /// A client on the listener `PLAINTEXT`.
 #[derive(Clone)]
@@ -92,13 +92,7 @@ impl Client {
 
     /// Creates a topic with one partition.
     pub async fn create_topic(&self, name: &str) -> CreateTopicsResponse {
-        let topic = CreateTopicsRequestTopic {
-            name: name.into(),
-            num_partitions: 1,
-            replication_factor: 1,
-            ..Default::default()
-        };
-        self.send(&CreateTopicsRequest { topics: vec![topic], ..Default::default() }).await
+        self.send(&test_requests::create_topic(name, 1, 1)).await
     }
 
     /// Lets simulated time pass.

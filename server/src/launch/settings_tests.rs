@@ -34,6 +34,7 @@ use crate::api::authorization::Authorizer;
 use crate::api::simulated_broker::{self, Client};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages as m;
+use crate::test_requests;
 
 const TOPIC: &str = "orders";
 const GROUP: &str = "billing";
@@ -109,29 +110,15 @@ impl Client {
     }
 
     async fn produce_to(&self, index: i32, records: Bytes) -> ErrorCode {
-        let records = Some(Records::from(records));
-        let partition = m::produce::ProduceRequestPartition { index, records };
-        let topic = m::produce::ProduceRequestTopic {
-            name: TOPIC.into(),
-            partition_data: vec![partition],
-            ..Default::default()
-        };
-        let request = m::ProduceRequest { acks: -1, topic_data: vec![topic], ..Default::default() };
+        let request = test_requests::produce(TOPIC, -1, 0, [(index, records)]);
         let response = self.send_version(&request, 12).await;
         code(response.responses[0].partition_responses[0].error_code)
     }
 
     /// Fetches [`TOPIC`] from its beginning. Returns the session id and the size of the records.
     async fn fetch(&self) -> (i32, usize) {
-        let partition =
-            m::fetch::FetchRequestPartition { partition_max_bytes: 1 << 20, ..Default::default() };
-        let topic = m::fetch::FetchRequestTopic {
-            topic: TOPIC.into(),
-            partitions: vec![partition],
-            ..Default::default()
-        };
         let request =
-            m::FetchRequest { session_epoch: 0, topics: vec![topic], ..Default::default() };
+            m::FetchRequest { session_epoch: 0, ..test_requests::fetch(TOPIC, 1 << 20, [(0, 0)]) };
         let response = self.send_version(&request, 12).await;
         let records = response.responses[0].partitions[0].records.as_ref();
         (response.session_id, records.map_or(0, Records::len))
@@ -290,14 +277,7 @@ fn topics_are_neither_created_nor_deleted_if_that_is_off() {
     let properties = "auto.create.topics.enable=false\ndelete.topic.enable=false\n";
     with_broker(properties, |client| async move {
         assert_eq!(code(client.topic().await.error_code), ErrorCode::UnknownTopicOrPartition);
-        let topic = m::create_topics::CreateTopicsRequestTopic {
-            name: TOPIC.into(),
-            num_partitions: 1,
-            replication_factor: 1,
-            ..Default::default()
-        };
-        let request = m::CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-        assert_eq!(client.send(&request).await.topics[0].error_code, 0);
+        assert_eq!(client.create_topic(TOPIC).await.topics[0].error_code, 0);
         assert_eq!(client.delete_topic().await, ErrorCode::TopicDeletionDisabled);
     });
 }

@@ -9,20 +9,17 @@ use bytes::Bytes;
 use millrace::deprecated::{self, Place};
 use millrace::limits::{ADMIN_CONNECTIONS_MAX, ADMIN_HEADER_BYTES_MAX, SLOW_REQUESTS_PER_SECOND};
 use millrace::protocol::frame::request_frame;
-use millrace::protocol::messages::create_topics::{CreateTopicsRequest, CreateTopicsRequestTopic};
-use millrace::protocol::messages::fetch::{
-    FetchRequest, FetchRequestPartition, FetchRequestTopic, FetchResponse,
-};
+use millrace::protocol::messages::create_topics::CreateTopicsRequest;
+use millrace::protocol::messages::fetch::{FetchRequest, FetchRequestPartition, FetchResponse};
 use millrace::protocol::messages::find_coordinator::FindCoordinatorRequest;
 use millrace::protocol::messages::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
-use millrace::protocol::messages::produce::{
-    ProduceRequest, ProduceRequestPartition, ProduceRequestTopic,
-};
-use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
-use millrace_formats::types::Uuid;
+use millrace::protocol::messages::produce::ProduceRequest;
+use millrace_formats::record::builder::BatchOptions;
 use serde_json::Value;
 
 use crate::broker::{Broker, pause};
+use crate::session::batch;
+use crate::test_requests;
 
 #[derive(Debug)]
 struct HttpResponse {
@@ -76,30 +73,16 @@ fn stages(address: &str, query: &str) -> Value {
 }
 
 pub fn records(bytes: usize) -> Bytes {
-    let mut builder = BatchBuilder::new(BatchOptions::default());
-    builder.push(1_700_000_000_000, None, Some(&vec![7; bytes]), &[]).unwrap();
-    builder.finish()
+    batch(BatchOptions::default(), &[&vec![7; bytes]])
 }
 
 fn produce(acks: i16, partitions: i32, bytes: usize) -> ProduceRequest {
-    let part = |index| ProduceRequestPartition { index, records: Some(records(bytes).into()) };
-    let partition_data = (0..partitions).map(part).collect();
-    let topic = ProduceRequestTopic { name: "t".into(), partition_data, topic_id: Uuid::ZERO };
-    ProduceRequest { acks, timeout_ms: 1000, topic_data: vec![topic], ..ProduceRequest::default() }
+    test_requests::produce("t", acks, 1000, (0..partitions).map(|index| (index, records(bytes))))
 }
 
 fn create(broker: &Broker, partitions: i32) {
-    let topic = CreateTopicsRequestTopic {
-        name: "t".into(),
-        num_partitions: partitions,
-        replication_factor: 1,
-        ..CreateTopicsRequestTopic::default()
-    };
-    let request = CreateTopicsRequest {
-        topics: vec![topic],
-        timeout_ms: 1000,
-        ..CreateTopicsRequest::default()
-    };
+    let request =
+        CreateTopicsRequest { timeout_ms: 1000, ..test_requests::create_topic("t", partitions, 1) };
     assert_eq!(broker.connect().call(&request, 5).topics[0].error_code, 0);
 }
 
@@ -168,27 +151,8 @@ fn produce_latency_is_reported_by_stage() {
 
 /// A fetch from an offset of the first partition.
 fn fetch_request(offset: i64, min_bytes: i32, max_wait_ms: i32) -> FetchRequest {
-    let partition = FetchRequestPartition {
-        partition: 0,
-        fetch_offset: offset,
-        partition_max_bytes: 1 << 20,
-        ..FetchRequestPartition::default()
-    };
-    let topic = FetchRequestTopic {
-        topic: "t".into(),
-        partitions: vec![partition],
-        ..FetchRequestTopic::default()
-    };
-    FetchRequest {
-        replica_id: -1,
-        max_wait_ms,
-        min_bytes,
-        max_bytes: 1 << 20,
-        session_id: 0,
-        session_epoch: -1,
-        topics: vec![topic],
-        ..FetchRequest::default()
-    }
+    let request = test_requests::fetch("t", 1 << 20, [(0, offset)]);
+    FetchRequest { max_wait_ms, min_bytes, max_bytes: 1 << 20, ..request }
 }
 
 fn fetch(client: &mut crate::broker::Client, offset: i64, max_wait_ms: i32) -> FetchResponse {

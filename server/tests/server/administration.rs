@@ -30,9 +30,6 @@ use millrace::protocol::messages::describe_quorum::{
 };
 use millrace::protocol::messages::describe_user_scram_credentials::DescribeUserScramCredentialsRequestUser;
 use millrace::protocol::messages::elect_leaders::ElectLeadersRequestTopic;
-use millrace::protocol::messages::incremental_alter_configs::{
-    IncrementalAlterConfigsRequestConfig, IncrementalAlterConfigsRequestResource,
-};
 use millrace::protocol::messages::update_features::UpdateFeaturesRequestFeatureUpdate;
 use millrace::protocol::messages::{
     AlterClientQuotasRequest, AlterConfigsRequest, AlterPartitionReassignmentsRequest,
@@ -49,6 +46,7 @@ use millrace::protocol::messages::{
 use millrace_formats::types::TopicId;
 
 use crate::broker::{Broker, Client, pause};
+use crate::test_requests;
 
 fn start(name: &str) -> (Broker, Client) {
     let broker = Broker::start(name, &["millrace.shards=2"]);
@@ -219,17 +217,9 @@ fn configs_of_topics_and_brokers_can_be_changed_in_every_version() {
     create(&mut client, "orders2", 1);
     let mut expected: Vec<i16> = asked.iter().map(|(.., code)| *code).collect();
     for version in 0..=1 {
-        let resources = asked.iter().map(|(kind, name, key, _)| {
-            let config = IncrementalAlterConfigsRequestConfig {
-                name: (*key).into(),
-                config_operation: 0,
-                value: Some((70_000 + i32::from(version)).to_string().into()),
-            };
-            IncrementalAlterConfigsRequestResource {
-                resource_type: *kind,
-                resource_name: (*name).into(),
-                configs: vec![config],
-            }
+        let value = (70_000 + i32::from(version)).to_string();
+        let resources = asked.iter().flat_map(|&(kind, name, key, _)| {
+            test_requests::alter_config((kind, name), 0, key, Some(&value)).resources
         });
         let resources = resources.collect();
         let request = IncrementalAlterConfigsRequest { resources, validate_only: false };

@@ -10,7 +10,7 @@ use millrace::protocol::ApiKey;
 mod kafka_data;
 
 /// Compares a page in `docs/` with its generated content.
-fn check_page(name: &str, written: &str) {
+pub fn check_page(name: &str, written: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(name);
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(&path, written).expect("the document can be written");

@@ -518,16 +518,7 @@ fn printed_configuration_can_be_loaded_again() {
 
 #[test]
 fn documentation_is_up_to_date() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/settings.md");
-    let written = document::markdown();
-    if std::env::var_os("UPDATE_DOCS").is_some() {
-        std::fs::write(&path, &written).expect("the document can be written");
-    }
-    let found = std::fs::read_to_string(&path).unwrap_or_default();
-    assert!(
-        found == written,
-        "docs/reference/settings.md is out of date: run `UPDATE_DOCS=1 tools/test unit server documentation`"
-    );
+    crate::compatibility::check_page("reference/settings.md", &document::markdown());
 }
 
 proptest! {

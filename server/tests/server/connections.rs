@@ -9,26 +9,13 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use crate::broker::{Broker, Client};
-use millrace::protocol::messages::incremental_alter_configs::{
-    IncrementalAlterConfigsRequestConfig, IncrementalAlterConfigsRequestResource,
-};
-use millrace::protocol::messages::{ApiVersionsRequest, IncrementalAlterConfigsRequest};
+use crate::test_requests;
+use millrace::protocol::messages::ApiVersionsRequest;
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 
 /// Changes a setting of all brokers.
 fn alter(client: &mut Client, name: &str, value: &str) {
-    let config = IncrementalAlterConfigsRequestConfig {
-        name: name.into(),
-        config_operation: 0,
-        value: Some(value.into()),
-    };
-    let resource = IncrementalAlterConfigsRequestResource {
-        resource_type: 4,
-        resource_name: "".into(),
-        configs: vec![config],
-    };
-    let request =
-        IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
+    let request = test_requests::alter_config((4, ""), 0, name, Some(value));
     let result = client.call(&request, 1).responses.remove(0);
     assert_eq!(result.error_code, 0, "{:?}", result.error_message);
 }

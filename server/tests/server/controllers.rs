@@ -1,19 +1,13 @@
 //! Processes with both roles: they form a cluster, fence a killed node early, and stop together.
 
-use millrace::protocol::messages::create_topics::CreateTopicsRequestTopic;
 use millrace::protocol::messages::{CreateTopicsRequest, DescribeClusterRequest, MetadataRequest};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::broker::{Broker, pause, unused_port, wait_until};
+use crate::test_requests;
 
 pub fn create_topic(name: &str, replication_factor: i16) -> CreateTopicsRequest {
-    let topic = CreateTopicsRequestTopic {
-        name: name.into(),
-        num_partitions: 3,
-        replication_factor,
-        ..Default::default()
-    };
-    CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, ..Default::default() }
+    test_requests::create_topic(name, 3, replication_factor)
 }
 
 pub fn settings(id: usize, ports: &[u16]) -> Vec<String> {

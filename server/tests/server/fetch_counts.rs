@@ -5,20 +5,19 @@ use std::collections::{BTreeMap, VecDeque};
 use millrace::protocol::messages::delete_records::{
     DeleteRecordsRequest, DeleteRecordsRequestPartition, DeleteRecordsRequestTopic,
 };
-use millrace::protocol::messages::fetch::{FetchRequestPartition, FetchRequestTopic};
-use millrace::protocol::messages::produce::{ProduceRequestPartition, ProduceRequestTopic};
 use millrace::protocol::messages::share_fetch::{
     ShareFetchRequestAcknowledgementBatch, ShareFetchRequestPartition, ShareFetchRequestTopic,
 };
 use millrace::protocol::messages::{
-    FetchRequest, FetchResponse, FindCoordinatorRequest, MetadataRequest, ProduceRequest,
-    ShareFetchRequest, ShareGroupHeartbeatRequest,
+    FetchRequest, FetchResponse, FindCoordinatorRequest, MetadataRequest, ShareFetchRequest,
+    ShareGroupHeartbeatRequest,
 };
 use millrace_formats::types::Uuid;
 
 use crate::admin::{metric, records};
 use crate::broker::{Broker, Client, pause, unused_port, wait_until};
 use crate::controllers::{create_topic, settings, texts, unfenced};
+use crate::test_requests;
 
 const SHARDS: [u16; 3] = [1, 7, 31];
 const PARTITIONS: i32 = 64;
@@ -60,40 +59,14 @@ fn wait_until_open(broker: &Broker, end: i64) {
 
 /// Writes a record to each of the partitions. Returns whether all have taken it.
 fn produce(client: &mut Client, partitions: impl IntoIterator<Item = i32>, bytes: usize) -> bool {
-    let part = |index| ProduceRequestPartition { index, records: Some(records(bytes).into()) };
-    let topic = ProduceRequestTopic {
-        name: "t".into(),
-        partition_data: partitions.into_iter().map(part).collect(),
-        topic_id: Uuid::ZERO,
-    };
-    let request = ProduceRequest {
-        acks: -1,
-        timeout_ms: WAIT_MS,
-        topic_data: vec![topic],
-        ..Default::default()
-    };
+    let batches = partitions.into_iter().map(|index| (index, records(bytes)));
+    let request = test_requests::produce("t", -1, WAIT_MS, batches);
     client.call(&request, 9).responses[0].partition_responses.iter().all(|it| it.error_code == 0)
 }
 
 fn fetch(offsets: impl IntoIterator<Item = (i32, i64)>) -> FetchRequest {
-    let part = |(partition, fetch_offset)| FetchRequestPartition {
-        partition,
-        fetch_offset,
-        partition_max_bytes: 256 << 10,
-        ..Default::default()
-    };
-    let topic = FetchRequestTopic {
-        topic: "t".into(),
-        partitions: offsets.into_iter().map(part).collect(),
-        ..Default::default()
-    };
-    FetchRequest {
-        topics: vec![topic],
-        max_wait_ms: WAIT_MS,
-        min_bytes: 1,
-        session_epoch: -1,
-        ..Default::default()
-    }
+    let request = test_requests::fetch("t", 256 << 10, offsets);
+    FetchRequest { max_wait_ms: WAIT_MS, min_bytes: 1, ..request }
 }
 
 /// The partitions with records, and the sizes of these.

@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use millrace::protocol::ErrorCode;
-use millrace::protocol::messages::create_topics::CreateTopicsRequestTopic;
 use millrace::protocol::messages::join_group::JoinGroupRequestProtocol;
 use millrace::protocol::messages::leave_group::LeaveGroupRequestMember;
 use millrace::protocol::messages::offset_commit::{
@@ -16,14 +15,15 @@ use millrace::protocol::messages::offset_fetch::{
 };
 use millrace::protocol::messages::sync_group::SyncGroupRequestAssignment;
 use millrace::protocol::messages::{
-    CreateTopicsRequest, DeleteGroupsRequest, DescribeGroupsRequest, FindCoordinatorRequest,
-    HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, ListGroupsRequest, OffsetCommitRequest,
+    DeleteGroupsRequest, DescribeGroupsRequest, FindCoordinatorRequest, HeartbeatRequest,
+    JoinGroupRequest, LeaveGroupRequest, ListGroupsRequest, OffsetCommitRequest,
     OffsetDeleteRequest, OffsetFetchRequest, SyncGroupRequest,
 };
 use millrace_formats::codec::Str;
 use millrace_formats::types::TopicId;
 
 use crate::broker::{Broker, Client, pause};
+use crate::test_requests;
 
 const TOPIC: &str = "orders";
 const UNKNOWN_ID: TopicId = TopicId::from_bytes([5; 16]);
@@ -32,14 +32,7 @@ const UNKNOWN_ID: TopicId = TopicId::from_bytes([5; 16]);
 fn start(name: &str) -> (Broker, Client, TopicId) {
     let broker = Broker::start(name, &["millrace.shards=2", "group.initial.rebalance.delay.ms=0"]);
     let mut client = broker.connect();
-    let topic = CreateTopicsRequestTopic {
-        name: TOPIC.into(),
-        num_partitions: 3,
-        replication_factor: 1,
-        ..CreateTopicsRequestTopic::default()
-    };
-    let create = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
-    let created = client.call(&create, 7);
+    let created = client.call(&test_requests::create_topic(TOPIC, 3, 1), 7);
     let find = FindCoordinatorRequest { key: "g".into(), ..FindCoordinatorRequest::default() };
     assert_eq!(client.call(&find, 0).error_code, 0);
     // Enough groups to reach every coordinator.

@@ -19,3 +19,5 @@ mod session;
 mod sockets;
 mod startup_topics;
 mod supervision;
+#[path = "../../src/test_requests.rs"]
+mod test_requests;

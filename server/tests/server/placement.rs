@@ -3,13 +3,14 @@
 use bytes::Bytes;
 use millrace::protocol::messages::{
     self as m, alter_configs, alter_partition_reassignments as reassignments,
-    alter_replica_log_dirs, create_partitions, incremental_alter_configs,
+    alter_replica_log_dirs, create_partitions,
 };
 use millrace_metadata::controller::call::ConfigOp;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::broker::{Broker, Client, unused_port, wait_until};
 use crate::controllers::{create_topic, settings, texts};
+use crate::test_requests;
 
 const BROKER: i8 = 4;
 const CORDONED: &str = "cordoned.log.dirs";
@@ -59,17 +60,7 @@ fn reassign(client: &mut Client) -> i16 {
 }
 
 fn cordon_request(op: ConfigOp, paths: &str) -> m::IncrementalAlterConfigsRequest {
-    let configs = vec![incremental_alter_configs::IncrementalAlterConfigsRequestConfig {
-        name: CORDONED.into(),
-        config_operation: op as i8,
-        value: Some(paths.into()),
-    }];
-    let resources = vec![incremental_alter_configs::IncrementalAlterConfigsRequestResource {
-        resource_type: BROKER,
-        resource_name: "0".into(),
-        configs,
-    }];
-    m::IncrementalAlterConfigsRequest { resources, validate_only: false }
+    test_requests::alter_config((BROKER, "0"), op as i8, CORDONED, Some(paths))
 }
 
 fn change_cordons(client: &mut Client, op: ConfigOp, paths: &str) {

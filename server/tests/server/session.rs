@@ -2,21 +2,20 @@
 //! closes the connection and logs the reason. Other clients are not affected.
 
 use bytes::Bytes;
-use millrace::protocol::messages::create_topics::{CreateTopicsRequest, CreateTopicsRequestTopic};
-use millrace::protocol::messages::fetch::{FetchRequest, FetchRequestPartition, FetchRequestTopic};
+use millrace::protocol::messages::create_topics::CreateTopicsRequest;
+use millrace::protocol::messages::fetch::FetchRequest;
 use millrace::protocol::messages::metadata::{MetadataRequest, MetadataRequestTopic};
-use millrace::protocol::messages::produce::{
-    ProduceRequest, ProduceRequestPartition, ProduceRequestTopic,
-};
+use millrace::protocol::messages::produce::ProduceRequest;
 use millrace::protocol::messages::{
     ApiVersionsRequest, DeleteTopicsRequest, InitProducerIdRequest,
 };
 use millrace::protocol::{ApiKey, ErrorCode};
-use millrace_formats::codec::{Message, Reader, Records, Writer};
+use millrace_formats::codec::{Message, Reader, Writer};
 use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
 use millrace_formats::types::Uuid;
 
 use crate::broker::{Broker, pause};
+use crate::test_requests;
 
 fn api_versions() -> ApiVersionsRequest {
     ApiVersionsRequest {
@@ -35,15 +34,7 @@ pub fn batch(options: BatchOptions, values: &[&[u8]]) -> Bytes {
 }
 
 pub fn produce(topic: &str, acks: i16, records: Bytes) -> ProduceRequest {
-    let records = Some(Records::from(records));
-    let partition_data = vec![ProduceRequestPartition { index: 0, records }];
-    let name = topic.into();
-    ProduceRequest {
-        acks,
-        timeout_ms: 1000,
-        topic_data: vec![ProduceRequestTopic { name, partition_data, topic_id: Uuid::ZERO }],
-        ..ProduceRequest::default()
-    }
+    test_requests::produce(topic, acks, 1000, [(0, records)])
 }
 
 fn metadata(topics: &[&str]) -> MetadataRequest {
@@ -56,14 +47,10 @@ fn metadata(topics: &[&str]) -> MetadataRequest {
 }
 
 fn create(broker: &Broker, name: &str, partitions: i32) -> i16 {
-    let topic = CreateTopicsRequestTopic {
-        name: name.into(),
-        num_partitions: partitions,
-        replication_factor: 1,
-        ..CreateTopicsRequestTopic::default()
+    let request = CreateTopicsRequest {
+        timeout_ms: 5000,
+        ..test_requests::create_topic(name, partitions, 1)
     };
-    let request =
-        CreateTopicsRequest { topics: vec![topic], timeout_ms: 5000, ..Default::default() };
     broker.connect().call(&request, 7).topics[0].error_code
 }
 
@@ -330,18 +317,9 @@ fn names_counts_ids_and_offsets_are_checked() {
     assert_eq!(create(&broker, "none", 0), ErrorCode::InvalidPartitions.code());
     assert_ne!(create(&broker, "many", 1_000_000_000), 0);
     let fetch = |version: i16, topic_id: Uuid, name: &str, fetch_offset: i64| {
-        let partition = FetchRequestPartition {
-            fetch_offset,
-            partition_max_bytes: 1000,
-            ..FetchRequestPartition::default()
-        };
-        let partitions = vec![partition];
-        let request = FetchRequest {
-            max_wait_ms: 10,
-            min_bytes: 1,
-            topics: vec![FetchRequestTopic { topic: name.into(), topic_id, partitions }],
-            ..FetchRequest::default()
-        };
+        let mut request = test_requests::fetch(name, 1000, [(0, fetch_offset)]);
+        request.topics[0].topic_id = topic_id;
+        let request = FetchRequest { max_wait_ms: 10, min_bytes: 1, ..request };
         let response = broker.connect().call(&request, version);
         ErrorCode::from_code(response.responses[0].partitions[0].error_code).unwrap()
     };
@@ -418,18 +396,8 @@ pub fn large_fetch(broker: &Broker) -> FetchRequest {
     let response = broker.connect().call(&produce("t", -1, large), 9);
     let produced = &response.responses[0].partition_responses[0];
     assert_eq!(produced.error_code, 0);
-    let partition = FetchRequestPartition {
-        fetch_offset: produced.base_offset,
-        partition_max_bytes: 50 << 20,
-        ..FetchRequestPartition::default()
-    };
-    let (topic, partitions) = ("t".into(), vec![partition]);
-    FetchRequest {
-        max_wait_ms: 100,
-        min_bytes: 1,
-        topics: vec![FetchRequestTopic { topic, topic_id: Uuid::ZERO, partitions }],
-        ..FetchRequest::default()
-    }
+    let request = test_requests::fetch("t", 50 << 20, [(0, produced.base_offset)]);
+    FetchRequest { max_wait_ms: 100, min_bytes: 1, ..request }
 }
 
 #[test]

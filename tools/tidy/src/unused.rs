@@ -71,6 +71,7 @@ fn is_test(path: &str) -> bool {
         "engine/io/src/sim/",
         "server/src/api/simulated_broker.rs",
         "server/src/cluster/test_",
+        "server/src/test_requests.rs",
         "server/tiering/src/test_log.rs",
         "server/security/src/tls/test_certificates.rs",
         "tools/fuzz/",

@@ -16,10 +16,9 @@ use millrace_metadata::topic_config::TopicConfig;
 use crate::api::share::state_store;
 use crate::api::simulated_broker::{Client, run};
 use crate::api::{Peer, Principal};
-use crate::protocol::messages::fetch::{FetchRequestPartition, FetchRequestTopic};
-use crate::protocol::messages::produce::{ProduceRequestPartition, ProduceRequestTopic};
+use crate::protocol::messages::ShareFetchRequest;
 use crate::protocol::messages::share_fetch::{ShareFetchRequestPartition, ShareFetchRequestTopic};
-use crate::protocol::messages::{FetchRequest, ProduceRequest, ShareFetchRequest};
+use crate::test_requests;
 
 const STALL_MS: u64 = 60_000;
 
@@ -42,22 +41,11 @@ fn run_with_two_disks<F: Future<Output = ()> + 'static>(
 async fn write(client: &Client, topic: &str) {
     let now = client.broker.client.env().wall_ms();
     let batch = single_record(BatchOptions::default(), now, None, Some(&[7; 9_000])).unwrap();
-    let partition_data = vec![ProduceRequestPartition { index: 0, records: Some(batch.into()) }];
-    let topic_data =
-        vec![ProduceRequestTopic { name: topic.into(), partition_data, ..Default::default() }];
-    client
-        .send_version(
-            &ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data, ..Default::default() },
-            9,
-        )
-        .await;
+    client.send_version(&test_requests::produce(topic, -1, 30_000, [(0, batch)]), 9).await;
 }
 
 async fn read(client: &Client, topic: &str) {
-    let partitions =
-        vec![FetchRequestPartition { partition_max_bytes: 1 << 20, ..Default::default() }];
-    let topics = vec![FetchRequestTopic { topic: topic.into(), partitions, ..Default::default() }];
-    let response = client.send_version(&FetchRequest { topics, ..Default::default() }, 12).await;
+    let response = client.send_version(&test_requests::fetch(topic, 1 << 20, [(0, 0)]), 12).await;
     assert!(!response.responses[0].partitions[0].records.as_ref().unwrap().is_empty());
 }
 

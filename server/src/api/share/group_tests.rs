@@ -22,9 +22,9 @@ use crate::protocol::frame::response_frame;
 use crate::protocol::messages::alter_share_group_offsets::*;
 use crate::protocol::messages::delete_share_group_offsets::*;
 use crate::protocol::messages::describe_share_group_offsets::*;
-use crate::protocol::messages::incremental_alter_configs::*;
 use crate::protocol::messages::list_offsets::*;
 use crate::protocol::{ApiKey, ErrorCode, messages as m};
+use crate::test_requests;
 
 const GROUP: &str = "workers";
 const TOPIC: &str = "orders";
@@ -52,20 +52,9 @@ async fn produce_with(
     options: BatchOptions,
     time_ms: i64,
 ) {
-    let transactional_id = options.transactional.then(|| "copier".into());
-    let records = Some(single_record(options, time_ms, None, None).unwrap().into());
-    let partition_data = vec![m::produce::ProduceRequestPartition { index: 0, records }];
-    let topic = m::produce::ProduceRequestTopic {
-        name: topic.into(),
-        partition_data,
-        ..Default::default()
-    };
-    let request = m::ProduceRequest {
-        acks: -1,
-        timeout_ms: 30_000,
-        topic_data: vec![topic],
-        transactional_id,
-    };
+    let batch = single_record(options, time_ms, None, None).unwrap();
+    let mut request = test_requests::produce(topic, -1, 30_000, [(0, batch)]);
+    request.transactional_id = options.transactional.then(|| "copier".into());
     for _ in 0..count {
         let response = client.send_version(&request, 12).await;
         assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
@@ -210,17 +199,7 @@ fn settings_of_the_group_decide_where_it_starts() {
             ("share.isolation.level", "read_committed", (3, 1)),
             ("share.auto.offset.reset", "earliest", (-1, -1)),
         ] {
-            let configs = vec![IncrementalAlterConfigsRequestConfig {
-                name: name.into(),
-                value: Some(value.into()),
-                ..Default::default()
-            }];
-            let resources = vec![IncrementalAlterConfigsRequestResource {
-                resource_type: 32,
-                resource_name: GROUP.into(),
-                configs,
-            }];
-            client.send(&IncrementalAlterConfigsRequest { resources, ..Default::default() }).await;
+            client.send(&test_requests::alter_config((32, GROUP), 0, name, Some(value))).await;
             assert_eq!(beat(client, "a", 0, &[TOPIC]).await, Ok(1));
             assert_eq!(offsets(client, None).await, [expected], "{value}");
             assert_eq!(beat(client, "a", -1, &[]).await, Ok(0));

@@ -18,14 +18,11 @@ use super::state_store;
 use crate::api::simulated_broker::{Client, run_with_defaults};
 use crate::api::{Peer, Principal};
 use crate::protocol::ErrorCode;
-use crate::protocol::messages::incremental_alter_configs::*;
-use crate::protocol::messages::produce::{ProduceRequestPartition, ProduceRequestTopic};
 use crate::protocol::messages::share_fetch::{
     ShareFetchRequestAcknowledgementBatch, ShareFetchRequestPartition, ShareFetchRequestTopic,
 };
-use crate::protocol::messages::{
-    ProduceRequest, ShareAcknowledgeRequest, ShareFetchRequest, ShareFetchResponse,
-};
+use crate::protocol::messages::{ShareAcknowledgeRequest, ShareFetchRequest, ShareFetchResponse};
+use crate::test_requests;
 
 const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
@@ -62,16 +59,7 @@ impl Worker {
     }
 
     async fn configure(&self, name: &str, value: &str) {
-        let (name, value) = (name.into(), Some(value.into()));
-        let configs =
-            vec![IncrementalAlterConfigsRequestConfig { name, value, ..Default::default() }];
-        let resource_name = (*self.key.group).into();
-        let resources = vec![IncrementalAlterConfigsRequestResource {
-            resource_type: 32,
-            resource_name,
-            configs,
-        }];
-        let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
+        let request = test_requests::alter_config((32, &*self.key.group), 0, name, Some(value));
         assert_eq!(self.client.send(&request).await.responses[0].error_code, 0);
     }
 
@@ -85,22 +73,9 @@ impl Worker {
         let mut batch = BatchBuilder::new(BatchOptions::default());
         let now = self.client.broker.client.env().wall_ms();
         (0..count).for_each(|_| batch.push(now, None, Some(&[7; 100]), &[]).unwrap());
-        let partition_data =
-            vec![ProduceRequestPartition { index: 0, records: Some(batch.finish().into()) }];
-        let topic_data = vec![ProduceRequestTopic {
-            topic_id: self.key.partition.topic_id,
-            partition_data,
-            ..Default::default()
-        }];
-        let response = self
-            .client
-            .send(&ProduceRequest {
-                acks: -1,
-                timeout_ms: 30_000,
-                topic_data,
-                ..Default::default()
-            })
-            .await;
+        let mut request = test_requests::produce("", -1, 30_000, [(0, batch.finish())]);
+        request.topic_data[0].topic_id = self.key.partition.topic_id;
+        let response = self.client.send(&request).await;
         assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
     }
 

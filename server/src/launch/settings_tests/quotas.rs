@@ -10,6 +10,7 @@ use super::{TOPIC, batch, code, m, with_broker};
 use crate::api::simulated_broker::Client;
 use crate::protocol::ErrorCode;
 use crate::protocol::frame::request_frame;
+use crate::test_requests;
 
 type Entity<'a> = &'a [(&'a str, Option<&'a str>)];
 
@@ -70,12 +71,7 @@ impl Client {
 
     /// Creates topics with ten partitions each. Returns their errors and the throttle time in whole seconds.
     async fn create_large_topics(&self, names: &[&str], version: i16) -> (Vec<ErrorCode>, i32) {
-        let topics = names.iter().map(|name| m::create_topics::CreateTopicsRequestTopic {
-            name: (*name).into(),
-            num_partitions: 10,
-            replication_factor: 1,
-            ..Default::default()
-        });
+        let topics = names.iter().flat_map(|name| test_requests::create_topic(name, 10, 1).topics);
         let request = m::CreateTopicsRequest { topics: topics.collect(), ..Default::default() };
         let response = self.send_version(&request, version).await;
         let errors = response.topics.iter().map(|topic| code(topic.error_code));
@@ -99,24 +95,11 @@ impl Client {
 }
 
 pub(super) fn produce_request(acks: i16) -> m::ProduceRequest {
-    let records = Some(Records::from(batch(-1, 9900)));
-    let topic = m::produce::ProduceRequestTopic {
-        name: TOPIC.into(),
-        partition_data: vec![m::produce::ProduceRequestPartition { index: 0, records }],
-        ..Default::default()
-    };
-    m::ProduceRequest { acks, topic_data: vec![topic], ..Default::default() }
+    test_requests::produce(TOPIC, acks, 0, [(0, batch(-1, 9900))])
 }
 
 fn fetch_request(session_id: i32, session_epoch: i32) -> m::FetchRequest {
-    let partition =
-        m::fetch::FetchRequestPartition { partition_max_bytes: 1 << 20, ..Default::default() };
-    let topic = m::fetch::FetchRequestTopic {
-        topic: TOPIC.into(),
-        partitions: vec![partition],
-        ..Default::default()
-    };
-    m::FetchRequest { session_id, session_epoch, topics: vec![topic], ..Default::default() }
+    m::FetchRequest { session_id, session_epoch, ..test_requests::fetch(TOPIC, 1 << 20, [(0, 0)]) }
 }
 
 /// The number of fetched batches, the session, and the throttle time in whole seconds.

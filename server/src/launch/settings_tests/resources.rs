@@ -6,6 +6,7 @@ use millrace_metadata::group_config::GroupOverrides;
 use super::{Client, GROUP, code, run, with_broker};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages as m;
+use crate::test_requests;
 
 const CLIENT_METRICS: i8 = 16;
 const GROUPS: i8 = 32;
@@ -27,18 +28,7 @@ impl Client {
         key: &str,
         value: Option<&str>,
     ) -> (ErrorCode, String) {
-        let config = m::incremental_alter_configs::IncrementalAlterConfigsRequestConfig {
-            name: key.into(),
-            config_operation: op,
-            value: value.map(Into::into),
-        };
-        let resources =
-            vec![m::incremental_alter_configs::IncrementalAlterConfigsRequestResource {
-                resource_type: kind,
-                resource_name: name.into(),
-                configs: vec![config],
-            }];
-        let request = m::IncrementalAlterConfigsRequest { resources, validate_only: false };
+        let request = test_requests::alter_config((kind, name), op, key, value);
         let mut response = self.send(&request).await;
         let result = response.responses.remove(0);
         (code(result.error_code), result.error_message.map(String::from).unwrap_or_default())

@@ -10,6 +10,7 @@ use crate::protocol::messages as m;
 use crate::protocol::messages::share_fetch::{
     ShareFetchRequestAcknowledgementBatch, ShareFetchRequestPartition, ShareFetchRequestTopic,
 };
+use crate::test_requests;
 
 pub(super) const ACCEPT: i8 = 1;
 pub(super) const RELEASE: i8 = 2;
@@ -139,14 +140,7 @@ impl Client {
         topic: &str,
         partition: i32,
     ) -> m::fetch::FetchResponsePartition {
-        let partitions = vec![m::fetch::FetchRequestPartition {
-            partition,
-            partition_max_bytes: 1 << 20,
-            ..Default::default()
-        }];
-        let topic =
-            m::fetch::FetchRequestTopic { topic: topic.into(), partitions, ..Default::default() };
-        let request = m::FetchRequest { topics: vec![topic], ..Default::default() };
+        let request = test_requests::fetch(topic, 1 << 20, [(partition, 0)]);
         self.send_version(&request, 12).await.responses.remove(0).partitions.remove(0)
     }
 }

@@ -1,14 +1,14 @@
 //! Quotas of a broker with several shards.
 
 use bytes::Bytes;
+use millrace::protocol::messages::AlterClientQuotasRequest;
 use millrace::protocol::messages::alter_client_quotas::{
     AlterClientQuotasRequestEntry, AlterClientQuotasRequestOp,
 };
 use millrace::protocol::messages::describe_client_quotas::ClientQuotaEntity;
-use millrace::protocol::messages::produce::{ProduceRequestPartition, ProduceRequestTopic};
-use millrace::protocol::messages::{AlterClientQuotasRequest, ProduceRequest};
 
 use crate::broker::Broker;
+use crate::test_requests;
 
 #[test]
 fn all_shards_share_a_quota() {
@@ -25,10 +25,7 @@ fn all_shards_share_a_quota() {
     let request = AlterClientQuotasRequest { entries: vec![entry], validate_only: false };
     assert_eq!(broker.connect().call(&request, 1).entries[0].error_code, 0);
     // Rejected records count too. Each request takes the quota of 20 seconds.
-    let records = Some(Bytes::from(vec![0; 20_000]).into());
-    let partition_data = vec![ProduceRequestPartition { index: 0, records }];
-    let topic_data = vec![ProduceRequestTopic { partition_data, ..Default::default() }];
-    let request = ProduceRequest { acks: 1, topic_data, ..Default::default() };
+    let request = test_requests::produce("", 1, 0, [(0, Bytes::from(vec![0; 20_000]))]);
     // The kernel spreads the connections over the shards.
     let mut clients: Vec<_> = (0..CONNECTIONS).map(|_| broker.connect()).collect();
     let pauses: Vec<_> =

@@ -15,6 +15,7 @@ use crate::api::deliver_markers;
 use crate::api::simulated_broker::{self, Client};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages as m;
+use crate::test_requests;
 
 const TOPIC: &str = "orders";
 const OTHER_TOPIC: &str = "payments";
@@ -136,11 +137,10 @@ impl Client {
     /// The high watermark and the last stable offset of [`TOPIC`], and the first offsets of its aborted transactions.
     async fn log_state(&self) -> (i64, i64, Vec<i64>) {
         self.sleep_ms(1_000).await;
-        let partition =
-            m::fetch::FetchRequestPartition { partition_max_bytes: 1 << 20, ..Default::default() };
-        let (topic, partitions) = (TOPIC.into(), vec![partition]);
-        let topics = vec![m::fetch::FetchRequestTopic { topic, partitions, ..Default::default() }];
-        let request = m::FetchRequest { isolation_level: 1, topics, ..Default::default() };
+        let request = m::FetchRequest {
+            isolation_level: 1,
+            ..test_requests::fetch(TOPIC, 1 << 20, [(0, 0)])
+        };
         let found = self.send_version(&request, 12).await.responses.remove(0).partitions.remove(0);
         let aborted = found.aborted_transactions.iter().flatten().map(|it| it.first_offset);
         (found.high_watermark, found.last_stable_offset, aborted.collect())

@@ -115,18 +115,8 @@ fn the_first_batch_of_a_producer_cannot_be_overtaken() {
 #[test]
 fn verification_can_be_turned_off_for_the_classic_protocol() {
     with_producer(|client, producer| async move {
-        let config = m::incremental_alter_configs::IncrementalAlterConfigsRequestConfig {
-            name: "transaction.partition.verification.enable".into(),
-            value: Some("false".into()),
-            ..Default::default()
-        };
-        let resources =
-            vec![m::incremental_alter_configs::IncrementalAlterConfigsRequestResource {
-                resource_type: 4,
-                configs: vec![config],
-                ..Default::default()
-            }];
-        client.send(&m::IncrementalAlterConfigsRequest { resources, validate_only: false }).await;
+        let name = "transaction.partition.verification.enable";
+        client.send(&test_requests::alter_config((4, ""), 0, name, Some("false"))).await;
         let stranger = Producer(producer.0 + 1, 0);
         assert_eq!(client.write(12, stranger, 0).await, InvalidProducerIdMapping);
         assert_eq!(client.write(11, stranger, 0).await, OK);

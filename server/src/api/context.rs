@@ -187,7 +187,7 @@ impl NodeContext {
             audit: AuditLog::default(),
             node_logins: NodeLogins::default(),
             activity: if is_watched { Activity::new(client.shards()) } else { Activity::default() },
-            sasl: Authenticator::new(client.env(), &config.sasl, cluster_id),
+            sasl: Authenticator::new(&config.sasl, cluster_id),
             quotas: ClientQuotas::new(&config),
             client,
             config,

@@ -2,7 +2,6 @@
 
 mod early_logins;
 mod interruption;
-mod verifiers;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -13,7 +12,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use millrace_config::sasl::{MechanismConfig, SaslConfig, SaslListener, Users};
 use millrace_formats::types::Nanos;
-use millrace_io::Env;
 use millrace_metadata::MetadataImage;
 
 pub(crate) use self::early_logins::learn_own_password;
@@ -25,6 +23,7 @@ use crate::memory_budget::MemoryBudget;
 use crate::metrics::AuthenticationResult;
 use crate::protocol::ApiKey;
 use crate::sasl::Mechanism;
+use crate::sasl::scram::server::ScramVerifier;
 use crate::sasl::server::{Failure, ServerContext, ServerExchange, Step, Verifier};
 
 /// The SASL listeners of one shard.
@@ -44,10 +43,18 @@ struct Listener {
     oversize_memory: MemoryBudget,
 }
 
+fn new_verifier(users: &Users, cluster_id: &str) -> Rc<dyn Verifier> {
+    match users {
+        Users::Plain(users) => Rc::new(users.clone()),
+        Users::Scram(hash) => Rc::new(ScramVerifier::new(*hash, cluster_id)),
+        Users::OAuthBearer(verifier) => Rc::new(verifier.clone()),
+    }
+}
+
 impl Authenticator {
-    pub(super) fn new(env: &Env, config: &SaslConfig, cluster_id: &str) -> Self {
+    pub(super) fn new(config: &SaslConfig, cluster_id: &str) -> Self {
         let listener = |config: &SaslListener| {
-            let verifier = |of: &MechanismConfig| verifiers::verifier(env, &of.users, cluster_id);
+            let verifier = |of: &MechanismConfig| new_verifier(&of.users, cluster_id);
             let verifiers = config.mechanisms.iter().map(verifier).collect();
             let bytes = HANDSHAKE_MEMORY_BYTES.max(config.frame_bytes_max.saturating_mul(4));
             Listener {

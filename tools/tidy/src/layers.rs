@@ -35,7 +35,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "server/src/lib.rs",
         &[
-            "deprecated limits protocol sasl tls",
+            "deprecated limits protocol sasl test_requests tls",
             "error_mapping memory_budget repeated_warnings",
             "fanout handshake_memory tiering_calls",
             "remote_reads stages tls_stream",

@@ -1,4 +1,4 @@
-//! Exit statuses of the program, and which errors mean a wrong command line.
+//! Exit statuses of the program.
 
 /// The command failed, or the target acknowledged no record.
 pub const EXIT_FAILURE: u8 = 1;
@@ -12,8 +12,3 @@ pub const EXIT_INCOMPLETE: u8 = 4;
 pub const EXIT_VIOLATIONS_FOUND: u8 = 5;
 /// The result exceeds a `--budget`.
 pub const EXIT_BUDGET_EXCEEDED: u8 = 6;
-
-/// An error of a command. Usage errors exit with [`EXIT_USAGE`], all others with [`EXIT_FAILURE`].
-pub trait CommandError: std::error::Error {
-    fn is_usage_error(&self) -> bool;
-}

@@ -6,6 +6,7 @@ mod budget;
 mod cli;
 mod client;
 mod clock;
+mod command_error;
 mod compare;
 mod console_viewer;
 mod exit_status;
@@ -41,26 +42,8 @@ use millrace_formats::deprecated::command_line;
 use millrace_formats::deprecated::table::BENCH;
 
 use cli::{Cli, Command, workload_file};
-use exit_status::{CommandError, EXIT_FAILURE, EXIT_INCOMPLETE, EXIT_USAGE};
-
-struct CliFailure {
-    text: String,
-    status: u8,
-}
-
-impl CliFailure {
-    /// For a wrong command line, or a wrong file that it refers to.
-    fn usage(text: String) -> Self {
-        Self { text, status: EXIT_USAGE }
-    }
-}
-
-impl<E: CommandError> From<E> for CliFailure {
-    fn from(error: E) -> Self {
-        let status = if error.is_usage_error() { EXIT_USAGE } else { EXIT_FAILURE };
-        Self { text: error.to_string(), status }
-    }
-}
+use command_error::CommandError;
+use exit_status::{EXIT_FAILURE, EXIT_INCOMPLETE, EXIT_USAGE};
 
 fn main() -> ExitCode {
     if let Err(error) = sys::install_signal_handlers() {
@@ -70,48 +53,50 @@ fn main() -> ExitCode {
     }
     let outcome = execute(std::env::args_os().collect());
     cli::target::remove_empty_data_dir();
-    outcome.unwrap_or_else(|failure| {
-        if failure.status == EXIT_FAILURE && sys::is_interrupted() {
-            terminal::print_error(&format!("interrupted: {}", failure.text));
+    outcome.unwrap_or_else(|error| {
+        let status = if error.is_usage_error() { EXIT_USAGE } else { EXIT_FAILURE };
+        if status == EXIT_FAILURE && sys::is_interrupted() {
+            terminal::print_error(&format!("interrupted: {error}"));
             return ExitCode::from(EXIT_INCOMPLETE);
         }
-        terminal::print_error(&format!("error: {}", failure.text));
-        ExitCode::from(failure.status)
+        terminal::print_error(&format!("error: {error}"));
+        ExitCode::from(status)
     })
 }
 
-fn execute(args: Vec<OsString>) -> Result<ExitCode, CliFailure> {
-    fn to_failure<T, E: std::fmt::Display>(outcome: Result<T, E>) -> Result<T, CliFailure> {
-        outcome.map_err(|error| CliFailure { text: error.to_string(), status: EXIT_FAILURE })
+fn execute(args: Vec<OsString>) -> Result<ExitCode, CommandError> {
+    fn to_exit_code<E: std::fmt::Display>(
+        outcome: Result<(), E>,
+    ) -> Result<ExitCode, CommandError> {
+        outcome.map(|()| ExitCode::SUCCESS).map_err(|error| CommandError::Other(error.to_string()))
     }
-    fn to_exit_code<E: std::fmt::Display>(outcome: Result<(), E>) -> Result<ExitCode, CliFailure> {
-        to_failure(outcome).map(|()| ExitCode::SUCCESS)
-    }
-    let args = workload_file::expand(args, &Cli::command()).map_err(CliFailure::usage)?;
+    let args = workload_file::expand(args, &Cli::command()).map_err(CommandError::Usage)?;
     let line = command_line::translate(BENCH, args, &mut std::io::stderr());
     match Cli::parse_from(&line).command {
-        Command::Run(args) => Ok(args.execute()?),
+        Command::Run(args) => args.execute(),
         Command::Compare(ref args) if let Some(counts) = &args.shards => {
-            Ok(cli::table::sweep::execute(args, counts, &line[2..], &Cli::command())?)
+            cli::table::sweep::execute(args, counts, &line[2..], &Cli::command())
         }
         Command::Compare(args) if args.has_scenarios() => {
-            Ok(cli::table::execute(&args, &line[2..], &Cli::command())?)
+            cli::table::execute(&args, &line[2..], &Cli::command())
         }
-        Command::Compare(args) => Ok(args.execute()?),
-        Command::Clusters(args) => Ok(args.execute()?),
-        Command::Restarts(args) => Ok(args.execute()?),
-        Command::StreamsGroups(args) => Ok(args.execute()?),
-        Command::Tiering(args) => Ok(args.execute()?),
-        Command::DiskLimits(args) => Ok(args.execute()?),
-        Command::PerfTools(args) => Ok(args.execute()?),
-        Command::Knee(args) => Ok(args.execute()?),
-        Command::Verify(args) => Ok(args.execute()?),
-        Command::Scenario(args) => match args.expand(&Cli::command()).map_err(CliFailure::usage)? {
-            Some(args) => execute(args),
-            None => Ok(ExitCode::SUCCESS),
-        },
+        Command::Compare(args) => args.execute(),
+        Command::Clusters(args) => args.execute(),
+        Command::Restarts(args) => args.execute(),
+        Command::StreamsGroups(args) => args.execute(),
+        Command::Tiering(args) => args.execute(),
+        Command::DiskLimits(args) => args.execute(),
+        Command::PerfTools(args) => args.execute(),
+        Command::Knee(args) => args.execute(),
+        Command::Verify(args) => args.execute(),
+        Command::Scenario(args) => {
+            match args.expand(&Cli::command()).map_err(CommandError::Usage)? {
+                Some(args) => execute(args),
+                None => Ok(ExitCode::SUCCESS),
+            }
+        }
         Command::Report(args) => to_exit_code(args.execute()),
-        Command::Baseline(args) => Ok(args.execute()?),
+        Command::Baseline(args) => args.execute(),
         Command::MemoryWarmer(args) => to_exit_code(args.execute()),
         Command::Stub(args) => to_exit_code(args.execute()),
     }

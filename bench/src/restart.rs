@@ -11,12 +11,11 @@ use millrace_protocol::messages::ProduceRequest;
 use millrace_protocol::messages::produce::{ProduceRequestPartition, ProduceRequestTopic};
 use serde::Serialize;
 
-use crate::cli::compare::CompareError;
 use crate::cli::target::{RunningTarget, await_idle_disks};
 use crate::client::setup::SetupError;
 use crate::clock::{Clock, sleep};
+use crate::command_error::CommandError;
 use crate::report::table::format_rows;
-use crate::session::SessionError;
 use crate::{sys, wire};
 
 const TOPIC: &str = "millrace-bench-restart";
@@ -40,15 +39,15 @@ pub struct RestartRow {
 
 /// Creates a topic with this many partitions, then kills and restarts the target, and then stops and starts it. Before each of the
 /// two, it writes a record to every partition. The target must be a single broker that this program has started. It keeps the topic.
-pub fn measure(target: &mut RunningTarget, partitions: i32) -> Result<RestartRow, CompareError> {
+pub fn measure(target: &mut RunningTarget, partitions: i32) -> Result<RestartRow, CommandError> {
     let RunningTarget { label, address, broker, .. } = target;
     let Some(broker) = broker.as_mut().filter(|broker| broker.is_single_node()) else {
         let text = "restarts are measured on a single broker that this program starts";
-        return Err(SessionError::Usage(text.into()).into());
+        return Err(CommandError::usage(text));
     };
     let topic = Topic { address, indexes: (0..partitions).collect() };
     let failed =
-        |error: SetupError| CompareError::Run { label: label.clone(), source: error.into() };
+        |error: SetupError| CommandError::Run { label: label.clone(), source: error.into() };
     let seconds = |clock: Clock| clock.now_ns() as f64 / 1e9;
 
     let clock = Clock::start();

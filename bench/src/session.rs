@@ -12,7 +12,6 @@ use crate::client::read_position::start_positions;
 use crate::client::run_error::RunError;
 use crate::client::setup::{self, SetupError, Target, TopicSpec};
 use crate::console_viewer::{ConsoleViewer, OpenPages};
-use crate::exit_status::CommandError;
 use crate::greedy_client::{GreedyClient, GreedyClientError};
 use crate::measure::broker_process;
 use crate::measure::complete_writes::{CompleteWrites, await_postponed_writes};
@@ -46,12 +45,6 @@ pub enum SessionError {
     Baseline { path: PathBuf, source: io::Error },
     #[error("cannot write {path}: {source}")]
     Write { path: PathBuf, source: io::Error },
-}
-
-impl CommandError for SessionError {
-    fn is_usage_error(&self) -> bool {
-        matches!(self, Self::Usage(_))
-    }
 }
 
 pub struct Session<'s> {

@@ -9,7 +9,8 @@ use clap::Args;
 use millrace_formats::deprecated::json::{Document, WithDeprecated};
 
 use crate::baseline::flushed_writes::all_patterns;
-use crate::exit_status::{CommandError, EXIT_INCOMPLETE};
+use crate::command_error::CommandError;
+use crate::exit_status::EXIT_INCOMPLETE;
 use crate::target::disk_limit::{DiskLimit, LimitedGroup};
 use crate::target::start_error::StartError;
 use crate::units::parse;
@@ -33,22 +34,8 @@ pub struct BaselineArgs {
     json: Option<PathBuf>,
 }
 
-#[derive(Debug, thiserror::Error)]
-pub enum BaselineError {
-    #[error(transparent)]
-    Limit(#[from] StartError),
-    #[error(transparent)]
-    Io(#[from] io::Error),
-}
-
-impl CommandError for BaselineError {
-    fn is_usage_error(&self) -> bool {
-        matches!(self, Self::Limit(error) if error.is_usage_error())
-    }
-}
-
 impl BaselineArgs {
-    pub fn execute(&self) -> Result<ExitCode, BaselineError> {
+    pub fn execute(&self) -> Result<ExitCode, CommandError> {
         let _limited_group = self.limit_disk()?;
         let measured = baseline::measure(&self.dir, self.duration, &all_patterns());
         let baseline = match measured {

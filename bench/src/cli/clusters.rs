@@ -5,17 +5,16 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::compare::CompareError;
 use super::disk_limits::scenario_load;
 use super::load::LoadArgs;
 use super::quorum::QuorumArgs;
 use super::side_by_side::SideBySideArgs;
 use super::target::{RunningTarget, TargetSpec, switch_to};
+use crate::command_error::CommandError;
 use crate::replication::{catch_up, idle};
 use crate::report::clusters::ClustersReport;
 use crate::report::workload_row::WorkloadRow;
 use crate::result::notes::disk_limit_note;
-use crate::session::SessionError;
 use crate::units::parse::{self, Rate};
 use crate::{sys, terminal};
 
@@ -58,11 +57,11 @@ pub struct ClustersArgs {
 }
 
 impl ClustersArgs {
-    pub fn execute(&self) -> Result<ExitCode, CompareError> {
+    pub fn execute(&self) -> Result<ExitCode, CommandError> {
         if self.quorum.is_selected() {
             return self.quorum.execute(&self.targets, self.runs, &self.common);
         }
-        let loads = self.loads().map_err(SessionError::Usage)?;
+        let loads = self.loads().map_err(CommandError::Usage)?;
         let mut start = self.common.start.clone();
         start.cluster.get_or_insert(BROKERS);
         let mut targets = start.start_all(&self.targets, "clusters")?;
@@ -83,7 +82,7 @@ impl ClustersArgs {
         targets: &mut [RunningTarget],
         loads: &[(String, LoadArgs)],
         report: &mut ClustersReport,
-    ) -> Result<(), CompareError> {
+    ) -> Result<(), CommandError> {
         if self.runs > 0 {
             self.measure_workloads(targets, loads, report)?;
         }
@@ -93,7 +92,7 @@ impl ClustersArgs {
             }
             switch_to(targets, side, true)?;
             let label = &targets[side].label;
-            let to_error = |source| CompareError::Run { label: label.clone(), source };
+            let to_error = |source| CommandError::Run { label: label.clone(), source };
             if self.catch_up > 0 {
                 terminal::print_line(&format!("a follower catches up: {label}"));
                 let load = &loads[1].1;
@@ -144,7 +143,7 @@ impl ClustersArgs {
         targets: &mut [RunningTarget],
         loads: &[(String, LoadArgs)],
         report: &mut ClustersReport,
-    ) -> Result<(), CompareError> {
+    ) -> Result<(), CommandError> {
         self.common.warm_up(targets, loads, self.initial_warmup)?;
         for (name, load) in loads {
             let results =

@@ -12,9 +12,9 @@ use super::target::{
     RunningTarget, StartArgs, TargetSpec, all_targets, parse_flush_policy, switch_to, target_pair,
 };
 use crate::baseline::flushed_writes::fastest_patterns;
+use crate::command_error::CommandError;
 use crate::compare::comparison::Comparison;
 use crate::compare::paired;
-use crate::exit_status::CommandError;
 use crate::exit_status::EXIT_INCOMPLETE;
 use crate::report::{self, live::LiveProgress};
 use crate::result::RunResult;
@@ -93,28 +93,6 @@ pub struct CompareArgs {
     pub out: Option<PathBuf>,
 }
 
-#[derive(Debug, thiserror::Error)]
-pub enum CompareError {
-    #[error(transparent)]
-    Start(#[from] StartError),
-    #[error("{label}: {source}")]
-    Run { label: String, source: SessionError },
-    #[error(transparent)]
-    Session(#[from] SessionError),
-    #[error("{0}")]
-    Incomplete(String),
-}
-
-impl CommandError for CompareError {
-    fn is_usage_error(&self) -> bool {
-        match self {
-            Self::Start(error) => error.is_usage_error(),
-            Self::Run { source, .. } | Self::Session(source) => source.is_usage_error(),
-            Self::Incomplete(_) => false,
-        }
-    }
-}
-
 #[derive(Default)]
 struct PairedRuns {
     pairs: Vec<(RunResult, RunResult)>,
@@ -167,8 +145,8 @@ impl CompareArgs {
         target_pair("compare", &self.targets, self.millrace, self.kafka)
     }
 
-    pub fn execute(&self) -> Result<ExitCode, CompareError> {
-        self.load.check().map_err(SessionError::Usage)?;
+    pub fn execute(&self) -> Result<ExitCode, CommandError> {
+        self.load.check().map_err(CommandError::Usage)?;
         let [a, b] = self.target_pair()?;
         if let Some(path) = &self.out {
             report::save::prepare_directory(path)?;
@@ -247,7 +225,7 @@ impl CompareArgs {
         &self,
         targets: &[RunningTarget; 2],
         notes: &mut Vec<String>,
-    ) -> Result<Option<MemoryWarmerProcess>, CompareError> {
+    ) -> Result<Option<MemoryWarmerProcess>, CommandError> {
         if targets.iter().all(|side| side.broker.is_none()) {
             return Ok(None);
         }
@@ -270,12 +248,12 @@ impl CompareArgs {
         &self,
         target: &RunningTarget,
         load: &LoadArgs,
-    ) -> Result<Measurement, CompareError> {
+    ) -> Result<Measurement, CommandError> {
         let session = target.session(load, self.client_core);
         let mut live = LiveProgress::new(load.total_duration());
         let measured = session
             .measure(|second| live.update(second))
-            .map_err(|source| CompareError::Run { label: target.label.clone(), source })?;
+            .map_err(|source| CommandError::Run { label: target.label.clone(), source })?;
         live.finish();
         Ok(measured)
     }
@@ -284,7 +262,7 @@ impl CompareArgs {
         &self,
         targets: &mut [RunningTarget; 2],
         notes: &mut Vec<String>,
-    ) -> Result<PairedRuns, CompareError> {
+    ) -> Result<PairedRuns, CommandError> {
         if !self.no_pause && targets.iter().all(|side| side.broker.is_some()) {
             notes.push("the target that was not being measured was suspended (SIGSTOP)".into());
         }

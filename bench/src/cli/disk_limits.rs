@@ -5,15 +5,14 @@ use std::time::Duration;
 
 use clap::{Args, Parser};
 
-use super::compare::CompareError;
 use super::load::LoadArgs;
 use super::side_by_side::SideBySideArgs;
 use super::target::{RunningTarget, TargetSpec};
 use super::workload_file;
+use crate::command_error::CommandError;
 use crate::report::disk_limits::{DiskLimitsRow, DiskMeasurements, format_table};
 use crate::result::notes::disk_limit_note;
 use crate::scenario::predefined;
-use crate::session::SessionError;
 use crate::target::disk_limit::DiskLimit;
 use crate::units::parse;
 
@@ -63,10 +62,10 @@ pub fn scenario_load(name: &str) -> Result<LoadArgs, String> {
 }
 
 impl DiskLimitsArgs {
-    pub fn execute(&self) -> Result<ExitCode, CompareError> {
+    pub fn execute(&self) -> Result<ExitCode, CommandError> {
         let mut loads = Vec::new();
         for name in WORKLOADS {
-            let load = scenario_load(name).map_err(SessionError::Usage)?;
+            let load = scenario_load(name).map_err(CommandError::Usage)?;
             loads.push((name, LoadArgs { duration: self.duration, ..load }));
         }
         let (start, limit) = self.common.start.without_disk_limit();
@@ -93,7 +92,7 @@ impl DiskLimitsArgs {
         targets: &mut [RunningTarget],
         loads: &[(&str, LoadArgs)],
         rows: &mut Vec<DiskLimitsRow>,
-    ) -> Result<(), CompareError> {
+    ) -> Result<(), CommandError> {
         for (name, load) in loads {
             let mut limits = DiskMeasurements::default();
             let measure_limit = |target: &RunningTarget| {

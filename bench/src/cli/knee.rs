@@ -11,11 +11,10 @@ use serde::Serialize;
 use super::load::LoadArgs;
 use super::target::{RunningTarget, TargetArgs};
 use crate::budget::Budget;
-use crate::exit_status::CommandError;
+use crate::command_error::CommandError;
 use crate::exit_status::{EXIT_BUDGET_EXCEEDED, EXIT_INCOMPLETE};
 use crate::report;
-use crate::session::{Measurement, SessionError};
-use crate::target::start_error::StartError;
+use crate::session::Measurement;
 use crate::units::format;
 use crate::units::parse::{self, Rate};
 use crate::{sys, terminal};
@@ -84,36 +83,19 @@ struct KneeResult {
     probes: Vec<Probe>,
 }
 
-#[derive(Debug, thiserror::Error)]
-pub enum KneeError {
-    #[error(transparent)]
-    Start(#[from] StartError),
-    #[error(transparent)]
-    Session(#[from] SessionError),
-}
-
-impl CommandError for KneeError {
-    fn is_usage_error(&self) -> bool {
-        match self {
-            Self::Start(error) => error.is_usage_error(),
-            Self::Session(error) => error.is_usage_error(),
-        }
-    }
-}
-
 impl KneeArgs {
-    pub fn execute(&self) -> Result<ExitCode, KneeError> {
-        self.load.check().map_err(SessionError::Usage)?;
+    pub fn execute(&self) -> Result<ExitCode, CommandError> {
+        self.load.check().map_err(CommandError::Usage)?;
         if self.from == 0 || self.to < self.from || self.probe_duration.is_zero() {
             let text = "--from and --probe-duration must be positive, and --to must not be less than --from";
-            return Err(SessionError::Usage(text.into()).into());
+            return Err(CommandError::usage(text));
         }
         if self.load.producers == 0 {
-            return Err(SessionError::Usage("knee needs at least one producer".into()).into());
+            return Err(CommandError::usage("knee needs at least one producer"));
         }
         for budget in &self.budget {
             let checked = budget.check_measurable(self.load.producers, self.load.consumers);
-            checked.map_err(SessionError::Usage)?;
+            checked.map_err(CommandError::Usage)?;
         }
         if let Some(path) = &self.out {
             report::save::prepare_directory(path)?;
@@ -166,7 +148,7 @@ impl KneeArgs {
         probes: Vec<Probe>,
         found: Option<(f64, Measurement)>,
         client_limited: bool,
-    ) -> Result<ExitCode, KneeError> {
+    ) -> Result<ExitCode, CommandError> {
         let budget = self.budget.iter().map(Budget::to_string).collect();
         let rate = found.as_ref().map(|found| found.0);
         if let Some(path) = &self.out {
@@ -207,7 +189,7 @@ impl KneeArgs {
         target: &RunningTarget,
         rate: f64,
         time: Duration,
-    ) -> Result<(Probe, Measurement), KneeError> {
+    ) -> Result<(Probe, Measurement), CommandError> {
         let mut load = self.load.clone();
         load.set_constant_rate(Rate::Records(rate), time);
         let measured = target.session(&load, self.client_core).measure(|_| ())?;

@@ -4,27 +4,25 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
-use millrace_client::request_error::RequestError;
 use millrace_formats::deprecated::json::{Document, WithDeprecated};
 
 use super::target::{
     RunningTarget, StartArgs, TargetSpec, parse_flush_policy, switch_to, target_pair,
 };
-use crate::client::setup::{self, SetupError, TopicSpec};
+use crate::client::setup::{self, TopicSpec};
+use crate::command_error::CommandError;
 use crate::compare::comparison::MetricValues;
 use crate::compare::metric::Metric;
 use crate::compare::paired;
-use crate::exit_status::{CommandError, EXIT_INCOMPLETE};
+use crate::exit_status::EXIT_INCOMPLETE;
 use crate::measure::broker_process;
 use crate::measure::process::ProcessSample;
-use crate::perf_tools::{PerfTestConfig, PerfTools, ToolError};
+use crate::perf_tools::{PerfTestConfig, PerfTools};
 use crate::report;
 use crate::result::notes::disk_limit_note;
-use crate::session::SessionError;
 use crate::target::durability;
 use crate::target::kafka::{self, FlushPolicy};
 use crate::target::memory_warmer::MemoryWarmerProcess;
-use crate::target::start_error::StartError;
 use crate::units::parse;
 use crate::{sys, terminal};
 
@@ -80,30 +78,6 @@ pub struct PerfToolsArgs {
     out: Option<PathBuf>,
 }
 
-#[derive(Debug, thiserror::Error)]
-pub enum PerfToolsError {
-    #[error(transparent)]
-    Start(#[from] StartError),
-    #[error(transparent)]
-    Setup(#[from] SetupError),
-    #[error(transparent)]
-    Request(#[from] RequestError),
-    #[error("{label}: {source}")]
-    Tool { label: String, source: ToolError },
-    #[error(transparent)]
-    Write(#[from] SessionError),
-}
-
-impl CommandError for PerfToolsError {
-    fn is_usage_error(&self) -> bool {
-        match self {
-            Self::Start(error) => error.is_usage_error(),
-            Self::Write(error) => error.is_usage_error(),
-            Self::Setup(_) | Self::Request(_) | Self::Tool { .. } => false,
-        }
-    }
-}
-
 const fn metric(name: &'static str, unit: &'static str, more_is_better: bool) -> Metric {
     Metric { name, unit, more_is_better }
 }
@@ -130,10 +104,10 @@ const RSS_METRIC: &str = "broker.rss_bytes";
 const ACKS_ALL: i16 = -1;
 
 impl PerfToolsArgs {
-    pub fn execute(&self) -> Result<ExitCode, PerfToolsError> {
+    pub fn execute(&self) -> Result<ExitCode, CommandError> {
         if self.start.security.is_given() {
             let text = "perf-tools supports neither TLS nor SASL (use compare)";
-            return Err(StartError::Usage(text.into()).into());
+            return Err(CommandError::usage(text));
         }
         let [a, b] = target_pair("perf-tools", &self.targets, self.millrace, self.kafka)?;
         if let Some(path) = &self.out {
@@ -222,7 +196,7 @@ impl PerfToolsArgs {
         &self,
         target: &RunningTarget,
         libraries: &PathBuf,
-    ) -> Result<(MetricValues, String), PerfToolsError> {
+    ) -> Result<(MetricValues, String), CommandError> {
         let topic = format!("perf-tools-{}", std::process::id());
         let spec = TopicSpec {
             name: topic.clone(),
@@ -237,7 +211,7 @@ impl PerfToolsArgs {
         let (bootstrap, core) = (target.address.as_str(), self.client_core);
         let tools = PerfTools { libraries, bootstrap, broker_pids, core };
         let config = self.test_config();
-        let tool_error = |source| PerfToolsError::Tool { label: target.label.clone(), source };
+        let tool_error = |source| CommandError::Tool { label: target.label.clone(), source };
         let mut metrics = tools.produce(&topic, &config).map_err(tool_error)?;
         metrics.extend(tools.consume(&topic, &config).map_err(tool_error)?);
         if let Some(sample) = ProcessSample::read_all(&tools.broker_pids) {

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
-use super::compare::CompareError;
 use super::disk_limits::scenario_load;
 use super::load::LoadArgs;
 use super::side_by_side::SideBySideArgs;
 use super::target::TargetSpec;
+use crate::command_error::CommandError;
 use crate::quorum::{combined, footprint};
 use crate::report::figures::{self, Figures, Unit};
 use crate::target::cluster::ClusterSpec;
@@ -73,7 +73,7 @@ impl QuorumArgs {
         targets: &[TargetSpec],
         runs: u16,
         common: &SideBySideArgs,
-    ) -> Result<ExitCode, CompareError> {
+    ) -> Result<ExitCode, CommandError> {
         let specs = targets.iter().map(|target| common.start.quorum(target));
         let specs = specs.collect::<Result<Vec<_>, _>>()?;
         let (mut notes, mut results) = (Vec::new(), Vec::new());

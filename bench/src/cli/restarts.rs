@@ -4,9 +4,9 @@ use std::process::ExitCode;
 
 use clap::Args;
 
-use super::compare::CompareError;
 use super::side_by_side::SideBySideArgs;
 use super::target::{TargetSpec, switch_to};
+use crate::command_error::CommandError;
 use crate::{restart, terminal};
 
 /// Measures how long each broker takes to create many partitions, to serve them after SIGKILL, to stop, and to start again. Each
@@ -25,7 +25,7 @@ pub struct RestartsArgs {
 }
 
 impl RestartsArgs {
-    pub fn execute(&self) -> Result<ExitCode, CompareError> {
+    pub fn execute(&self) -> Result<ExitCode, CommandError> {
         let mut targets = self.common.start.for_restarts().start_all(&self.targets, "restarts")?;
         let (mut notes, mut rows) = (Vec::new(), Vec::new());
         let _memory_warmer = self.common.warm_memory(&mut notes)?;

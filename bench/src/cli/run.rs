@@ -9,12 +9,12 @@ use super::load::LoadArgs;
 use super::target::TargetArgs;
 use crate::baseline::{self, flushed_writes::fastest_patterns};
 use crate::budget::Budget;
+use crate::command_error::CommandError;
 use crate::exit_status::{
-    CommandError, EXIT_BUDGET_EXCEEDED, EXIT_CLIENT_LIMITED, EXIT_FAILURE, EXIT_INCOMPLETE,
+    EXIT_BUDGET_EXCEEDED, EXIT_CLIENT_LIMITED, EXIT_FAILURE, EXIT_INCOMPLETE,
 };
 use crate::report::{self, live::LiveProgress};
 use crate::session::SessionError;
-use crate::target::start_error::StartError;
 use crate::{terminal, wire};
 
 const EXAMPLES: &str = "Examples:
@@ -67,30 +67,13 @@ fn parse_client_id(text: &str) -> Result<String, String> {
     fits.then(|| text.to_owned()).ok_or_else(|| format!("expected at most {} bytes", i16::MAX))
 }
 
-#[derive(Debug, thiserror::Error)]
-pub enum RunCommandError {
-    #[error(transparent)]
-    Start(#[from] StartError),
-    #[error(transparent)]
-    Session(#[from] SessionError),
-}
-
-impl CommandError for RunCommandError {
-    fn is_usage_error(&self) -> bool {
-        match self {
-            Self::Start(error) => error.is_usage_error(),
-            Self::Session(error) => error.is_usage_error(),
-        }
-    }
-}
-
 impl RunArgs {
-    pub fn execute(&self) -> Result<ExitCode, RunCommandError> {
-        self.load.check().map_err(SessionError::Usage)?;
+    pub fn execute(&self) -> Result<ExitCode, CommandError> {
+        self.load.check().map_err(CommandError::Usage)?;
         wire::set_client_id(&self.client_id);
         for budget in &self.budget {
             let checked = budget.check_measurable(self.load.producers, self.load.consumers);
-            checked.map_err(SessionError::Usage)?;
+            checked.map_err(CommandError::Usage)?;
         }
         if let Some(path) = &self.out {
             // Fail before the run instead of after it.

@@ -8,10 +8,10 @@ use std::time::Duration;
 use clap::Args;
 use serde::Serialize;
 
-use super::compare::CompareError;
 use super::load::LoadArgs;
 use super::target::{RunningTarget, StartArgs, await_idle_disks, switch_to};
 use crate::baseline::{self, flushed_writes};
+use crate::command_error::CommandError;
 use crate::exit_status::EXIT_INCOMPLETE;
 use crate::report::save;
 use crate::result::RunResult;
@@ -39,7 +39,7 @@ impl SideBySideArgs {
     pub fn warm_memory(
         &self,
         notes: &mut Vec<String>,
-    ) -> Result<Option<MemoryWarmerProcess>, CompareError> {
+    ) -> Result<Option<MemoryWarmerProcess>, CommandError> {
         Ok(MemoryWarmerProcess::start_unless_disabled(self.no_memory_warmer, None, notes)?)
     }
 
@@ -56,7 +56,7 @@ impl SideBySideArgs {
         targets: &mut [RunningTarget],
         loads: &[(N, LoadArgs)],
         duration: Duration,
-    ) -> Result<(), CompareError> {
+    ) -> Result<(), CommandError> {
         for side in 0..targets.len() {
             switch_to(targets, side, true)?;
             for (name, load) in loads {
@@ -69,10 +69,10 @@ impl SideBySideArgs {
         Ok(())
     }
 
-    fn measure(&self, target: &RunningTarget, load: &LoadArgs) -> Result<RunResult, CompareError> {
+    fn measure(&self, target: &RunningTarget, load: &LoadArgs) -> Result<RunResult, CommandError> {
         let measured = target.session(load, self.client_core).measure(|_| ());
         let label = target.label.clone();
-        Ok(measured.map_err(|source| CompareError::Run { label, source })?.result)
+        Ok(measured.map_err(|source| CommandError::Run { label, source })?.result)
     }
 
     /// Runs a workload `runs` times on each target, and returns the complete results by target. Calls `before_each` before each run.
@@ -82,7 +82,7 @@ impl SideBySideArgs {
         (name, load): (&str, &LoadArgs),
         runs: u16,
         mut before_each: impl FnMut(&RunningTarget) -> Result<(), StartError>,
-    ) -> Result<Vec<Vec<RunResult>>, CompareError> {
+    ) -> Result<Vec<Vec<RunResult>>, CommandError> {
         let mut results = vec![Vec::new(); targets.len()];
         for run in 1..=runs {
             for side in 0..targets.len() {
@@ -137,11 +137,11 @@ impl SideBySideArgs {
     /// results before it are reported, and then its error is returned.
     pub fn finish(
         &self,
-        measured: Result<(), CompareError>,
+        measured: Result<(), CommandError>,
         lines: &[String],
         notes: &[String],
         results: &impl Serialize,
-    ) -> Result<ExitCode, CompareError> {
+    ) -> Result<ExitCode, CommandError> {
         lines.iter().for_each(|line| terminal::print_line(line));
         notes.iter().for_each(|note| terminal::print_line(&format!("note: {note}")));
         if let Some(path) = &self.json {

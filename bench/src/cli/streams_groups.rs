@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::compare::CompareError;
 use super::side_by_side::SideBySideArgs;
 use super::target::{RunningTarget, TargetSpec, switch_to};
 use crate::clock::Clock;
+use crate::command_error::CommandError;
 use crate::report::figures::{self, Figures};
 use crate::session::SessionError;
 use crate::streams_groups::{StreamsGroups, StreamsLoad};
@@ -42,7 +42,7 @@ pub struct StreamsGroupsArgs {
 }
 
 impl StreamsGroupsArgs {
-    pub fn execute(&self) -> Result<ExitCode, CompareError> {
+    pub fn execute(&self) -> Result<ExitCode, CommandError> {
         let mut targets = Vec::new();
         for (index, target) in self.targets.iter().enumerate() {
             targets.push(self.common.start.open(target, &index.to_string())?);

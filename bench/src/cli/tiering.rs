@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
-use super::compare::CompareError;
-use crate::session::SessionError;
+use crate::command_error::CommandError;
 use crate::tiering::plan::Plan;
 use crate::tiering::remote_topic::RemoteTopic;
 use crate::tiering::table::Table;
@@ -36,7 +35,7 @@ pub struct TieringArgs {
 }
 
 impl TieringArgs {
-    pub fn execute(&self) -> Result<ExitCode, CompareError> {
+    pub fn execute(&self) -> Result<ExitCode, CommandError> {
         let Plan { common, duration, backlog, store_size, .. } = &self.plan;
         let needs = [
             (common.start.cluster.is_none(), "tiering measures a single broker (omit --cluster)"),
@@ -45,7 +44,7 @@ impl TieringArgs {
             (*backlog <= store_size / 2, "--store-size must be at least twice the --backlog"),
         ];
         if let Some((_, text)) = needs.into_iter().find(|(is_met, _)| !is_met) {
-            return Err(SessionError::Usage(text.into()).into());
+            return Err(CommandError::usage(text));
         }
         let (mut notes, mut tables) = (Vec::new(), Vec::new());
         let _memory_warmer = common.warm_memory(&mut notes)?;
@@ -54,7 +53,7 @@ impl TieringArgs {
         common.finish(measured, &lines, &notes, &tables)
     }
 
-    fn measure(&self, tables: &mut Vec<Table>) -> Result<(), CompareError> {
+    fn measure(&self, tables: &mut Vec<Table>) -> Result<(), CommandError> {
         let Self { rows, plan } = self;
         if rows.contains(&Row::Uploads) {
             uploads::measure(plan, tables)?;

@@ -10,10 +10,6 @@ use std::time::Duration;
 use clap::Args;
 use millrace_client::admin::OffsetSpec;
 use millrace_client::blocking_client::BlockingClient;
-use millrace_client::consumer::ConsumerError;
-use millrace_client::properties::SettingError;
-use millrace_client::request_error::RequestError;
-use millrace_client::workload::WorkloadError;
 use millrace_formats::deprecated::json::{Document, WithDeprecated};
 
 use self::share::{VerifiedGroup, WithShareGroup};
@@ -22,10 +18,11 @@ use super::target::{RunningTarget, TargetArgs};
 use crate::batch::compression::CompressionType;
 use crate::batch::payload::Prng;
 use crate::batch::size::SizeDistribution;
-use crate::client::setup::{self, SetupError, TopicSpec};
+use crate::client::setup::{self, TopicSpec};
 use crate::clock::Clock;
-use crate::exit_status::{CommandError, EXIT_INCOMPLETE, EXIT_VIOLATIONS_FOUND};
-use crate::target::start_error::StartError;
+use crate::command_error::CommandError;
+use crate::exit_status::{EXIT_INCOMPLETE, EXIT_VIOLATIONS_FOUND};
+use crate::session::SessionError;
 use crate::units::parse;
 use crate::verify;
 use crate::verify::cluster::ClusterClient;
@@ -140,48 +137,16 @@ pub struct VerifyArgs {
     seed: u64,
 }
 
-#[derive(Debug, thiserror::Error)]
-pub enum VerifyCommandError {
-    #[error(transparent)]
-    Start(#[from] StartError),
-    #[error("{0}")]
-    Usage(&'static str),
-    #[error(transparent)]
-    Setup(#[from] SetupError),
-    #[error(transparent)]
-    Verify(#[from] VerifyError),
-    #[error(transparent)]
-    Request(#[from] RequestError),
-    #[error(transparent)]
-    Setting(#[from] SettingError),
-    #[error(transparent)]
-    Workload(#[from] WorkloadError),
-    #[error("share consumer: {0}")]
-    Consumer(#[from] ConsumerError),
-    #[error("cannot write {path}: {source}")]
-    Write { path: PathBuf, source: std::io::Error },
-}
-
-impl CommandError for VerifyCommandError {
-    fn is_usage_error(&self) -> bool {
-        match self {
-            Self::Start(error) => error.is_usage_error(),
-            Self::Usage(_) => true,
-            _ => false,
-        }
-    }
-}
-
 impl VerifyArgs {
-    pub fn execute(&self) -> Result<ExitCode, VerifyCommandError> {
-        self.share.check(self.group_protocol.is_some()).map_err(VerifyCommandError::Usage)?;
+    pub fn execute(&self) -> Result<ExitCode, CommandError> {
+        self.share.check(self.group_protocol.is_some()).map_err(CommandError::usage)?;
         let mut target = match self.kill_every {
             Some(_) => self.target.with_short_sessions().open()?,
             None => self.target.open()?,
         };
         if self.kill_every.is_some() && target.broker.is_none() {
             let text = "--kill-every needs --millrace or --kafka, because it restarts the broker";
-            return Err(VerifyCommandError::Usage(text));
+            return Err(CommandError::usage(text));
         }
         if let Some(protocol) = self.transactions {
             return self.verify_transactions(&mut target, protocol);
@@ -224,9 +189,9 @@ impl VerifyArgs {
         Ok(exit_code(is_clean, stats.stop_reason.is_some()))
     }
 
-    fn write_json(&self, report: &impl serde::Serialize) -> Result<(), VerifyCommandError> {
+    fn write_json(&self, report: &impl serde::Serialize) -> Result<(), SessionError> {
         let Some(path) = &self.json else { return Ok(()) };
-        let write_error = |source| VerifyCommandError::Write { path: path.clone(), source };
+        let write_error = |source| SessionError::Write { path: path.clone(), source };
         let text = serde_json::to_vec_pretty(report)
             .map_err(|error| write_error(std::io::Error::other(error)))?;
         std::fs::write(path, text).map_err(write_error)
@@ -277,7 +242,7 @@ impl VerifyArgs {
     fn load_expected_state(
         &self,
         bootstrap: &str,
-    ) -> Result<(ExpectedState, ClusterClient), VerifyCommandError> {
+    ) -> Result<(ExpectedState, ClusterClient), CommandError> {
         let path = self.state_file.clone().unwrap_or_default();
         let expected =
             ExpectedState::load(&path).map_err(|source| VerifyError::StateFile { path, source })?;
@@ -289,7 +254,7 @@ impl VerifyArgs {
     fn prepare_topic(
         &self,
         target: &RunningTarget,
-    ) -> Result<(ExpectedState, ClusterClient), VerifyCommandError> {
+    ) -> Result<(ExpectedState, ClusterClient), CommandError> {
         let now_ns = Clock::start().start_unix_ns();
         let name = self.topic.clone().unwrap_or_else(new_topic_name);
         let spec = self.topic_spec(&name);

@@ -6,8 +6,6 @@ use std::path::PathBuf;
 
 use millrace_client::request_error::RequestError;
 
-use crate::exit_status::CommandError;
-
 const LOG_TAIL_LINES: usize = 15;
 
 #[derive(Debug, thiserror::Error)]
@@ -31,12 +29,6 @@ impl StartError {
         let lines: Vec<&str> = text.lines().collect();
         let tail = lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n");
         Self::NotReady { name, problem, log, tail }
-    }
-}
-
-impl CommandError for StartError {
-    fn is_usage_error(&self) -> bool {
-        matches!(self, Self::Usage(_))
     }
 }
 

@@ -8,11 +8,11 @@ use clap::Args;
 use super::s3_server::{S3Server, broker_settings};
 use super::table::Figures;
 use crate::batch::payload::Payload;
-use crate::cli::compare::CompareError;
 use crate::cli::disk_limits::scenario_load;
 use crate::cli::load::LoadArgs;
 use crate::cli::side_by_side::SideBySideArgs;
 use crate::cli::target::{RunningTarget, TargetSpec};
+use crate::command_error::CommandError;
 use crate::measure::second_stats::SecondStats;
 use crate::result::RunResult;
 use crate::session::SessionError;
@@ -85,14 +85,14 @@ impl Plan {
         target: &RunningTarget,
         load: &LoadArgs,
         on_second: impl FnMut(&SecondStats),
-    ) -> Result<RunResult, CompareError> {
+    ) -> Result<RunResult, CommandError> {
         // Later processes and threads must not inherit the core of the load generator.
         let cores = sys::thread_affinity().map_err(io_error("cannot read the CPU affinity"))?;
         let result = target.session(load, self.common.client_core).measure(on_second)?.result;
         sys::set_thread_affinity(&cores).map_err(io_error("cannot restore the CPU affinity"))?;
         let errors = (result.errors > 0).then(|| format!("errors: {:?}", result.errors_by_name));
         let problem = result.incomplete_reason.clone().or(errors);
-        problem.map_or(Ok(result), |problem| Err(CompareError::Incomplete(problem)))
+        problem.map_or(Ok(result), |problem| Err(CommandError::Incomplete(problem)))
     }
 
     /// Measures the sides in alternating order, and returns the runs of each.
@@ -100,8 +100,8 @@ impl Plan {
         &self,
         title: &str,
         sides: [S; SIDES],
-        mut measure: impl FnMut(S) -> Result<Figures, CompareError>,
-    ) -> Result<[Vec<Figures>; SIDES], CompareError> {
+        mut measure: impl FnMut(S) -> Result<Figures, CommandError>,
+    ) -> Result<[Vec<Figures>; SIDES], CommandError> {
         let mut results = sides.map(|_| Vec::new());
         for run in 1..=self.runs {
             terminal::print_line(&format!("{title}, run {run}"));
@@ -109,7 +109,7 @@ impl Plan {
                 let side = if run % 2 == 1 { side } else { SIDES - 1 - side };
                 results[side].push(measure(sides[side])?);
                 if sys::is_interrupted() {
-                    return Err(CompareError::Incomplete("the results are incomplete".into()));
+                    return Err(CommandError::Incomplete("the results are incomplete".into()));
                 }
             }
         }

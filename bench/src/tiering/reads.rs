@@ -10,10 +10,10 @@ use super::remote_topic::{RemoteTopic, fetch};
 use super::s3_server::Bucket;
 use super::table::{Figures, Table};
 use super::wait::wait_for;
-use crate::cli::compare::CompareError;
 use crate::cli::load::LoadArgs;
 use crate::cli::target::await_idle_disks;
 use crate::clock::{Clock, sleep};
+use crate::command_error::CommandError;
 use crate::measure::process::cpu_us_of_all;
 use crate::sys;
 use crate::target::start_error::{StartError, io_error};
@@ -31,7 +31,7 @@ enum Reader {
 }
 
 /// Compares the consumer with a plain parallel download of the same objects.
-pub fn measure_speed(plan: &Plan, topic: &mut RemoteTopic) -> Result<Table, CompareError> {
+pub fn measure_speed(plan: &Plan, topic: &mut RemoteTopic) -> Result<Table, CommandError> {
     let title = "remote reads";
     let [plain, consumer] =
         plan.in_turn(title, [Reader::Download, Reader::Consumer], |reader| {
@@ -60,7 +60,7 @@ pub fn measure_speed(plan: &Plan, topic: &mut RemoteTopic) -> Result<Table, Comp
 }
 
 /// The plain download bypasses the broker, so it shows how much the store and the proxy disturb on this machine.
-pub fn measure_recent(plan: &Plan, topic: &RemoteTopic) -> Result<[Table; 2], CompareError> {
+pub fn measure_recent(plan: &Plan, topic: &RemoteTopic) -> Result<[Table; 2], CommandError> {
     let load = LoadArgs {
         topic: Some("millrace-bench-recent".into()),
         topic_config: vec![("remote.storage.enable".into(), "true".into())],
@@ -112,8 +112,8 @@ impl<'t> Reading<'t> {
     fn beside(
         &self,
         reader: Reader,
-        work: impl FnOnce() -> Result<Figures, CompareError>,
-    ) -> Result<Figures, CompareError> {
+        work: impl FnOnce() -> Result<Figures, CommandError>,
+    ) -> Result<Figures, CommandError> {
         let (before, clock) = (self.totals(), Clock::start());
         let mut figures = thread::scope(|scope| {
             let threads = match reader {

@@ -16,11 +16,11 @@ use super::plan::Plan;
 use super::s3_server::S3Server;
 use super::wait::wait_for;
 use crate::batch::batch_iter::BatchIter;
-use crate::cli::compare::CompareError;
 use crate::cli::load::LoadArgs;
 use crate::cli::target::{RunningTarget, await_idle_disks};
 use crate::client::setup::{self, Target};
 use crate::clock::Clock;
+use crate::command_error::CommandError;
 use crate::measure::broker_process::listening_pid;
 use crate::session::SessionError;
 use crate::stages::http;
@@ -45,7 +45,7 @@ pub struct RemoteTopic {
 }
 
 impl RemoteTopic {
-    pub fn create(plan: &Plan) -> Result<Self, CompareError> {
+    pub fn create(plan: &Plan) -> Result<Self, CommandError> {
         terminal::print_line("writing and uploading the remote records");
         let store = plan.start_store()?;
         let endpoint = delay::start(store.address.clone(), plan.delay)

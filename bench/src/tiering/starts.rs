@@ -7,13 +7,13 @@ use super::remote_topic::RemoteTopic;
 use super::segment_records::announce;
 use super::table::{Figures, Table};
 use super::wait::wait_for;
-use crate::cli::compare::CompareError;
+use crate::command_error::CommandError;
 use crate::measure::process::ProcessSample;
 use crate::target::start_error::StartError;
 use crate::terminal;
 
 /// Afterwards, the topic is of no use for other measurements.
-pub fn measure(plan: &Plan, mut topic: RemoteTopic) -> Result<[Table; 2], CompareError> {
+pub fn measure(plan: &Plan, mut topic: RemoteTopic) -> Result<[Table; 2], CommandError> {
     let [few] =
         plan.in_turn("starts with few segments", [true], |keep| run(&mut topic, keep, 0))?;
     terminal::print_line(&format!("announcing {} segments", plan.segments));
@@ -30,7 +30,7 @@ fn run(
     topic: &mut RemoteTopic,
     keep_snapshots: bool,
     announced: i64,
-) -> Result<Figures, CompareError> {
+) -> Result<Figures, CommandError> {
     let clock = topic.restart(keep_snapshots)?;
     let start_ms = clock.now_ns() as f64 / 1e6;
     topic.await_record()?;

@@ -3,16 +3,15 @@
 use super::plan::Plan;
 use super::s3_server::S3Server;
 use super::table::{Figures, Table};
-use crate::cli::compare::CompareError;
 use crate::cli::load::LoadArgs;
 use crate::cli::target::await_idle_disks;
+use crate::command_error::CommandError;
 use crate::measure::process::cpu_us_of_all;
-use crate::session::SessionError;
 
-pub fn measure(plan: &Plan, tables: &mut Vec<Table>) -> Result<(), CompareError> {
+pub fn measure(plan: &Plan, tables: &mut Vec<Table>) -> Result<(), CommandError> {
     let bulk = plan.bulk_load()?;
     // At a constant rate, batches would not be filled. So each record is as large as a usual one.
-    let record_size = "16KiB".parse().map_err(SessionError::Usage)?;
+    let record_size = "16KiB".parse().map_err(CommandError::Usage)?;
     let constant = LoadArgs { rate: plan.rate, record_size, ..bulk.clone() };
     for (title, load) in [("producers, maximum rate", bulk), ("producers, constant rate", constant)]
     {
@@ -24,7 +23,7 @@ pub fn measure(plan: &Plan, tables: &mut Vec<Table>) -> Result<(), CompareError>
 }
 
 /// Each run has a new broker and a new store, so that it inherits neither uploads nor deletions.
-fn run(plan: &Plan, mut load: LoadArgs, is_tiered: bool) -> Result<Figures, CompareError> {
+fn run(plan: &Plan, mut load: LoadArgs, is_tiered: bool) -> Result<Figures, CommandError> {
     let server = is_tiered.then(|| plan.start_store()).transpose()?;
     let store = server.as_ref();
     let target = plan.start_broker(store.map(|store| store.address.as_str()))?;
@@ -48,10 +47,10 @@ fn run(plan: &Plan, mut load: LoadArgs, is_tiered: bool) -> Result<Figures, Comp
     }
     // The server takes back the write that exceeds its limit.
     if stored_bytes() + (16 << 20) > plan.store_size {
-        return Err(CompareError::Incomplete("the store is full (raise --store-size)".into()));
+        return Err(CommandError::Incomplete("the store is full (raise --store-size)".into()));
     }
     let (Some(produce), [first, .., last]) = (&result.produce, &samples[..]) else {
-        return Err(CompareError::Incomplete("the run was too short (raise --duration)".into()));
+        return Err(CommandError::Incomplete("the run was too short (raise --duration)".into()));
     };
     let [seconds, uploaded, store_cpu_s] = [0, 1, 2].map(|index| last[index] - first[index]);
     Ok(vec![

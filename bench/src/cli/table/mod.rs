@@ -8,7 +8,8 @@ mod turns;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use super::compare::{CompareArgs, CompareError, INTERRUPTED_REASON};
+use super::compare::{CompareArgs, INTERRUPTED_REASON};
+use crate::command_error::CommandError;
 use crate::exit_status::EXIT_INCOMPLETE;
 use crate::report::scenario_table::{self, RowResults};
 use crate::target::start_error::StartError;
@@ -22,13 +23,13 @@ pub fn execute(
     args: &CompareArgs,
     flags: &[OsString],
     cli: &clap::Command,
-) -> Result<ExitCode, CompareError> {
+) -> Result<ExitCode, CommandError> {
     let targets = args.target_pair()?;
     turns::check_targets(&targets)?;
     if args.out.is_some() {
         let text =
             "--scenario prints a table, and cannot be used with --out unless --shards is given";
-        return Err(StartError::Usage(text.into()).into());
+        return Err(CommandError::usage(text));
     }
     let rows = row::read_all(&args.scenario, &targets, flags, cli).map_err(StartError::Usage)?;
     let mut sides = [Side::new("a")?, Side::new("b")?];

@@ -10,11 +10,11 @@ use std::time::Duration;
 use millrace_client::blocking_client::BlockingClient;
 
 use super::row::SidePlan;
-use crate::cli::compare::CompareError;
 use crate::cli::load::LoadArgs;
 use crate::cli::target::{RunningTarget, StartArgs, TargetSpec};
 use crate::client::setup::REQUEST_TIMEOUT;
 use crate::clock::{Clock, sleep};
+use crate::command_error::CommandError;
 use crate::restart::{self, RestartRow};
 use crate::result::RunResult;
 use crate::result::rates::batch_bytes_per_s;
@@ -81,7 +81,7 @@ impl Side {
     }
 
     /// Starts a broker unless the running one fits, and warms it up.
-    pub fn begin_row(&mut self, plan: &SidePlan) -> Result<(), CompareError> {
+    pub fn begin_row(&mut self, plan: &SidePlan) -> Result<(), CommandError> {
         let is_reused = self.ensure_broker(plan)?;
         let (mut load, initial) = (plan.args.load.clone(), plan.args.initial_warmup);
         let needed = Duration::from_secs(plan.section.kafka_warmup_s.into());
@@ -156,7 +156,7 @@ impl Side {
         Ok(())
     }
 
-    pub fn run(&mut self, plan: &SidePlan) -> Result<RunResult, CompareError> {
+    pub fn run(&mut self, plan: &SidePlan) -> Result<RunResult, CommandError> {
         let is_full = self.row_topic.is_some() && self.row_topic_bytes > ROW_TOPIC_BYTES_MAX;
         if is_full && matches!(plan.target, TargetSpec::Millrace(_)) {
             self.discard();
@@ -167,7 +167,7 @@ impl Side {
     }
 
     /// Leaves nothing for the disk to do during the next run, and suspends the broker.
-    fn run_load(&mut self, plan: &SidePlan, load: LoadArgs) -> Result<RunResult, CompareError> {
+    fn run_load(&mut self, plan: &SidePlan, load: LoadArgs) -> Result<RunResult, CommandError> {
         let copied_s = load.total_duration().as_secs_f64() * f64::from(load.replication_factor);
         self.row_topic_bytes += repeated_prefill(&load).unwrap_or(0) as f64;
         let result = self.measure(plan, load)?;
@@ -180,7 +180,7 @@ impl Side {
         Ok(result)
     }
 
-    fn measure(&mut self, plan: &SidePlan, load: LoadArgs) -> Result<RunResult, CompareError> {
+    fn measure(&mut self, plan: &SidePlan, load: LoadArgs) -> Result<RunResult, CommandError> {
         plan.args.start.security.apply_to_started()?;
         self.broker()?.resume().map_err(io_error("cannot resume a broker"))?;
         let load = LoadArgs { topic: self.row_topic.clone(), ..load };
@@ -190,10 +190,10 @@ impl Side {
             .map_err(io_error("cannot restore the CPU affinity"))?;
         let result = measured?.result;
         if let Some(reason) = &result.incomplete_reason {
-            return Err(CompareError::Incomplete(format!("a run ended early: {reason}")));
+            return Err(CommandError::Incomplete(format!("a run ended early: {reason}")));
         }
         if result.acknowledged_nothing() {
-            return Err(CompareError::Incomplete("no record was acknowledged".into()));
+            return Err(CommandError::Incomplete("no record was acknowledged".into()));
         }
         Ok(result)
     }
@@ -203,7 +203,7 @@ impl Side {
         &mut self,
         plan: &SidePlan,
         partitions: i32,
-    ) -> Result<RestartRow, CompareError> {
+    ) -> Result<RestartRow, CommandError> {
         self.discard();
         self.start(plan, plan.args.start.for_restarts())?;
         self.has_many_files = partitions >= LEFTOVER_PARTITIONS_MIN;

@@ -6,9 +6,10 @@ use std::process::ExitCode;
 use super::row::{RowScenario, SidePlan};
 use super::side::Side;
 use super::turns::{self, Turns};
-use crate::cli::compare::{CompareArgs, CompareError, INTERRUPTED_REASON};
+use crate::cli::compare::{CompareArgs, INTERRUPTED_REASON};
 use crate::cli::shard_counts::ShardCounts;
 use crate::cli::target::TargetSpec;
+use crate::command_error::CommandError;
 use crate::exit_status::EXIT_INCOMPLETE;
 use crate::report::scenario_table::{self, RowResults};
 use crate::report::{save, sweep_figures};
@@ -33,7 +34,7 @@ pub fn execute(
     counts: &ShardCounts,
     flags: &[OsString],
     cli: &clap::Command,
-) -> Result<ExitCode, CompareError> {
+) -> Result<ExitCode, CommandError> {
     let targets = args.all_targets();
     turns::check_targets(&targets)?;
     if !targets.iter().any(is_millrace) {

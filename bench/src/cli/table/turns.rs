@@ -2,8 +2,9 @@
 
 use super::row::SidePlan;
 use super::side::Side;
-use crate::cli::compare::{CompareError, INTERRUPTED_REASON};
+use crate::cli::compare::INTERRUPTED_REASON;
 use crate::cli::target::TargetSpec;
+use crate::command_error::CommandError;
 use crate::report::scenario_table;
 use crate::result::RunResult;
 use crate::target::start_error::StartError;
@@ -49,7 +50,7 @@ impl Turns<'_> {
         &mut self,
         index: usize,
         what: &str,
-        action: impl FnOnce(&mut Side) -> Result<T, CompareError>,
+        action: impl FnOnce(&mut Side) -> Result<T, CommandError>,
     ) -> Result<T, String> {
         let (name, side) = (self.plans[index].target.name(), &mut self.sides[index]);
         terminal::print_line(&format!("{}: {what}, {name}", self.title));
@@ -67,9 +68,9 @@ impl Turns<'_> {
 }
 
 /// One line. A broker that does not start explains why at the end of its log.
-fn summarize(error: &CompareError) -> String {
+fn summarize(error: &CommandError) -> String {
     match error {
-        CompareError::Start(StartError::NotReady { problem, tail, .. }) => {
+        CommandError::Start(StartError::NotReady { problem, tail, .. }) => {
             let lines = || tail.lines().rev().filter(|line| !line.trim().is_empty());
             let cause = lines().find(|line| line.to_lowercase().contains("error"));
             format!("{problem}: {}", cause.or_else(|| lines().next()).unwrap_or("no output"))

@@ -14,9 +14,10 @@ use millrace_client::workload::TransactionWorkload;
 use millrace_protocol::messages::DeleteGroupsRequest;
 use serde::Serialize;
 
-use super::{ProtocolChoice, VerifyArgs, VerifyCommandError, exit_code, new_topic_name};
+use super::{ProtocolChoice, VerifyArgs, exit_code, new_topic_name};
 use crate::cli::target::RunningTarget;
 use crate::client::setup;
+use crate::command_error::CommandError;
 use crate::verify::transactions::{TransactionRun, WORKERS, WorkerResults};
 use crate::{terminal, wire};
 
@@ -78,7 +79,7 @@ impl VerifyArgs {
         &self,
         target: &mut RunningTarget,
         choice: ProtocolChoice,
-    ) -> Result<ExitCode, VerifyCommandError> {
+    ) -> Result<ExitCode, CommandError> {
         let input = new_topic_name();
         let topics = [input.as_str(), &format!("{input}-copies")];
         for topic in topics {

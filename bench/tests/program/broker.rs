@@ -6,7 +6,7 @@ use std::sync::Once;
 
 use serde_json::Value;
 
-use crate::support::{TempDir, combined_output, read_result, run_to_completion};
+use crate::support::{TempDir, read_result, run_expecting};
 
 static BUILD: Once = Once::new();
 
@@ -28,14 +28,17 @@ pub fn build_broker() {
     });
 }
 
+/// A path on the disk of the build directory, because the broker needs direct I/O.
+pub fn data_dir(name: &str) -> TempDir {
+    TempDir(format!("{}/{name}-{}", env!("CARGO_TARGET_TMPDIR"), std::process::id()).into())
+}
+
 /// Runs a workload against a new broker with two shards. Returns the result and the printed text.
 pub fn run_with_broker(name: &str, flags: &[&str]) -> (Value, String) {
     build_broker();
-    // On the disk of the build directory, because the broker needs direct I/O.
-    let data =
-        PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}-{}", std::process::id()));
+    let data = data_dir(name);
     let directory = TempDir::new(name);
-    let mut args = vec!["run", "--millrace", "--data-dir", data.to_str().expect("a UTF-8 path")];
+    let mut args = vec!["run", "--millrace", "--data-dir", data.as_str()];
     for setting in [
         "millrace.wal.bytes=16777216",
         "millrace.shards=2",
@@ -46,23 +49,19 @@ pub fn run_with_broker(name: &str, flags: &[&str]) -> (Value, String) {
     }
     args.extend(["--out", directory.as_str()]);
     args.extend(flags);
-    let output = run_to_completion(&args);
-    std::fs::remove_dir_all(&data).ok();
-    assert!(output.status.success(), "{}", combined_output(&output));
-    (read_result(&directory.0), combined_output(&output))
+    let text = run_expecting(0, &args);
+    (read_result(&directory.0), text)
 }
 
 /// Runs `verify` against a new broker that is killed meanwhile. Returns its report, which has no violations.
 pub fn verify_with_kills(name: &str, flags: &[&str]) -> Value {
     build_broker();
-    // On the disk of the build directory, because the broker needs direct I/O.
-    let data = PathBuf::from(env!("CARGO_TARGET_TMPDIR"))
-        .join(format!("verify-{name}-{}", std::process::id()));
+    let data = data_dir(&format!("verify-{name}"));
     let directory = TempDir::new(name);
     let json = directory.0.join("report.json");
     let mut args = vec!["verify", "--millrace", "--partitions", "2"];
     args.extend(["--duration", "2s", "--kill-every", "1100ms"]);
-    for (flag, path) in [("--data-dir", &data), ("--json", &json)] {
+    for (flag, path) in [("--data-dir", &data.0), ("--json", &json)] {
         args.extend([flag, path.to_str().expect("a UTF-8 path")]);
     }
     for setting in [
@@ -73,9 +72,7 @@ pub fn verify_with_kills(name: &str, flags: &[&str]) -> Value {
         args.extend(["--millrace-override", setting]);
     }
     args.extend(flags);
-    let output = run_to_completion(&args);
-    std::fs::remove_dir_all(&data).ok();
-    assert!(output.status.success(), "{}", combined_output(&output));
+    run_expecting(0, &args);
 
     serde_json::from_slice(&std::fs::read(json).expect("a report")).expect("JSON")
 }

@@ -1,6 +1,6 @@
 //! Errors in the command line and in what it refers to.
 
-use crate::support::{StubBroker, TempDir, combined_output, run_to_completion};
+use crate::support::{StubBroker, TempDir, combined_output, run_expecting, run_to_completion};
 
 #[test]
 fn invalid_command_lines_are_rejected_with_a_reason() {
@@ -57,9 +57,7 @@ fn invalid_command_lines_are_rejected_with_a_reason() {
         #[cfg(feature = "librdkafka")]
         (&["run", "--bootstrap", "h:1", "--client", "librdkafka", "--busy-poll"], "builtin"),
     ] {
-        let output = run_to_completion(args);
-        let text = combined_output(&output);
-        assert_eq!(output.status.code(), Some(2), "{args:?}: {text}");
+        let text = run_expecting(2, args);
         assert!(text.contains(reason), "{args:?}: {text}");
         assert!(!text.contains("panicked"), "{args:?}: {text}");
     }

@@ -5,8 +5,7 @@ use serde_json::Value;
 use crate::running::RunningBench;
 use crate::signal::send_signal;
 use crate::support::{
-    StubBroker, TempDir, bench_command, combined_output, read_result, run_benchmark,
-    run_to_completion,
+    StubBroker, TempDir, bench_command, read_result, run_benchmark, run_expecting,
 };
 
 /// 200 records per run.
@@ -33,8 +32,7 @@ fn interrupted_comparison_keeps_complete_pairs() {
         start_comparison("compare-interrupt", (&a.address, &b.address), &[]);
     bench.wait_for("pair 3 of 99");
     send_signal("INT", &bench.child);
-    let (status, text) = bench.finish();
-    assert_eq!(status, Some(4), "{text}");
+    let text = bench.finish_expecting(4);
     let comparison = read_result(&directory.0);
     assert_eq!(comparison["incomplete_reason"], "interrupted");
     // More pairs can end before the signal arrives.
@@ -64,8 +62,7 @@ fn interrupt_before_the_first_complete_pair_leaves_no_result() {
             start_comparison("compare-nothing", (&a.address, &b.address), flags);
         bench.wait_for(phase);
         send_signal("INT", &bench.child);
-        let (status, text) = bench.finish();
-        assert_eq!(status, Some(4), "{text}");
+        let text = bench.finish_expecting(4);
         assert!(text.contains("there is no result: interrupted"), "{text}");
         assert!(!directory.0.join("result.json").exists());
     }
@@ -78,8 +75,7 @@ fn target_that_exits_ends_the_comparison_with_the_complete_pairs() {
     let (mut bench, directory) = start_comparison("compare-exit", (&a.address, &b_address), &[]);
     bench.wait_for("pair 2 of 99");
     drop(b);
-    let (status, text) = bench.finish();
-    assert_eq!(status, Some(4), "{text}");
+    let text = bench.finish_expecting(4);
     let comparison = read_result(&directory.0);
     let reason = comparison["incomplete_reason"].as_str().expect("a reason");
     assert!(reason.contains(&b_address), "{reason}");
@@ -93,8 +89,7 @@ fn complete_comparison_contains_the_results_of_both_targets() {
     let (a, b) = (StubBroker::start(&[]), StubBroker::start(&[]));
     let directory = TempDir::new("compare-complete");
     let compare = ["compare", &a.address, &b.address, "--pairs", "2", "--initial-warmup", "0s"];
-    let output = run_to_completion(&[&compare[..], &LOAD, &["--out", directory.as_str()]].concat());
-    assert_eq!(output.status.code(), Some(0), "{}", combined_output(&output));
+    run_expecting(0, &[&compare[..], &LOAD, &["--out", directory.as_str()]].concat());
     let comparison = read_result(&directory.0);
     assert_eq!(comparison["incomplete_reason"], Value::Null);
     assert_eq!(comparison["pairs"], 2);
@@ -114,8 +109,7 @@ fn two_addresses_of_one_cluster_cause_a_warning() {
     let (mut bench, directory) = start_comparison("compare-same", (&stub.address, &other), &[]);
     bench.wait_for("pair 2 of 99");
     send_signal("INT", &bench.child);
-    let (status, text) = bench.finish();
-    assert_eq!(status, Some(4), "{text}");
+    let text = bench.finish_expecting(4);
     let warning = "A and B have the same cluster id";
     assert_eq!(text.matches(&format!("warning: {warning}")).count(), 1, "{text}");
     assert!(text.contains(&format!("note: {warning}")), "{text}");

@@ -2,7 +2,9 @@
 
 use std::path::Path;
 
-use crate::support::{self, StubBroker, TempDir, combined_output, run_to_completion};
+use crate::support::{
+    self, StubBroker, TempDir, combined_output, run_expecting, run_to_completion,
+};
 
 const SHORT_RUN: [&str; 6] = ["--duration", "200ms", "--warmup", "0s", "--consumers", "0"];
 
@@ -28,8 +30,7 @@ fn edited_copy_of_a_scenario_runs() {
     for (name, start) in [("a", &["scenario", &file][..]), ("b", &["run", "--workload", &file])] {
         let out = format!("{}/{name}", directory.as_str());
         let target = ["--bootstrap", &stub.address, "--partitions", "6", "--out", &out];
-        let output = run_to_completion(&[start, &target, &SHORT_RUN].concat());
-        assert!(output.status.success(), "{}", combined_output(&output));
+        run_expecting(0, &[start, &target, &SHORT_RUN].concat());
         let workload = &support::read_result(Path::new(&out))["workload"];
         assert_eq!(workload["producers"], 3);
         assert_eq!(workload["keys"], "zipf:100000:1.1");

@@ -3,7 +3,6 @@
 use std::io::{BufRead, BufReader, Read};
 use std::net::TcpListener;
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
@@ -41,8 +40,7 @@ fn interrupt_while_the_target_is_silent_ends_the_program() {
         (bench, connection)
     });
     for (bench, _connection) in started {
-        let (status, text) = bench.finish();
-        assert_eq!(status, Some(4), "{text}");
+        let text = bench.finish_expecting(4);
         assert!(text.contains("interrupted while waiting for the response"), "{text}");
     }
 }
@@ -51,15 +49,10 @@ fn interrupt_while_the_target_is_silent_ends_the_program() {
 fn interrupted_run_saves_an_incomplete_result() {
     let stub = StubBroker::start(&["--delay", "1ms"]);
     let directory = TempDir::new("interrupt-run");
-    let mut bench = RunningBench::start(
-        bench_command()
-            .args(["run", "--bootstrap", &stub.address, "--duration", "5m", "--warmup", "0s"])
-            .args(["--rate", "100", "--consumers", "0", "--out", directory.as_str()]),
-    );
+    let mut bench = RunningBench::produce(&stub, &directory, &["--rate", "100"]);
     bench.wait_for_records();
     send_signal("INT", &bench.child);
-    let (status, text) = bench.finish();
-    assert_eq!(status, Some(4), "{text}");
+    bench.finish_expecting(4);
     let result = read_result(&directory.0);
     assert_eq!(result["incomplete_reason"], "interrupted");
     assert!(result["produce"]["latency_us"]["count"].as_u64().expect("a number") > 50);
@@ -69,17 +62,12 @@ fn interrupted_run_saves_an_incomplete_result() {
 fn repeated_sigterm_does_not_lose_the_result() {
     let stub = StubBroker::start(&["--delay", "300ms"]);
     let directory = TempDir::new("repeated-sigterm");
-    let mut bench = RunningBench::start(
-        bench_command()
-            .args(["run", "--bootstrap", &stub.address, "--duration", "5m", "--warmup", "0s"])
-            .args(["--rate", "10", "--consumers", "0", "--out", directory.as_str()]),
-    );
+    let mut bench = RunningBench::produce(&stub, &directory, &["--rate", "10"]);
     bench.wait_for("measured");
     for _ in 0..10 {
         send_signal("TERM", &bench.child);
     }
-    let (status, text) = bench.finish();
-    assert_eq!(status, Some(4), "{text}");
+    bench.finish_expecting(4);
     assert_eq!(read_result(&directory.0)["incomplete_reason"], "interrupted");
 }
 
@@ -100,8 +88,7 @@ fn only_a_later_sigint_ends_a_blocked_program() {
         std::thread::sleep(Duration::from_millis(20));
     }
     let elapsed = began.elapsed();
-    let (status, text) = bench.finish();
-    assert_eq!(status, Some(130), "{text}");
+    bench.finish_expecting(130);
     assert!(elapsed >= Duration::from_secs(1), "a duplicate signal ended the program");
 }
 
@@ -113,42 +100,37 @@ fn interrupted_baseline_reports_nothing() {
             .arg(env!("CARGO_TARGET_TMPDIR")),
     );
     interrupt_at_start(&bench);
-    let (status, text) = bench.finish();
-    assert_eq!(status, Some(4), "{text}");
+    let text = bench.finish_expecting(4);
     assert!(text.contains("interrupted"), "{text}");
 }
 
 #[test]
 fn ctrl_c_does_not_reach_the_started_broker() {
     broker::build_broker();
-    let data =
-        PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("ctrl-c-{}", std::process::id()));
+    let data = broker::data_dir("ctrl-c");
     let directory = TempDir::new("ctrl-c");
     let mut bench = RunningBench::start(
         bench_command()
             .args(["run", "--millrace", "--rate", "200", "--warmup", "0s", "--duration", "5m"])
             .args(["--out", directory.as_str(), "--data-dir"])
-            .arg(&data)
+            .arg(&data.0)
             .process_group(0),
     );
     bench.wait_for("measured");
     // A terminal sends the signal to the whole process group.
     send_group_signal("INT", &bench.child);
-    let (status, text) = bench.finish();
-    assert_eq!(status, Some(4), "{text}");
+    bench.finish_expecting(4);
     let result = read_result(&directory.0);
     assert_eq!(result["incomplete_reason"], "interrupted");
     assert_eq!((&result["errors"], &result["unacknowledged"]), (&0.into(), &0.into()));
-    let remaining = std::fs::read_dir(&data).map(Iterator::count).unwrap_or(0);
-    std::fs::remove_dir_all(&data).ok();
+    let remaining = std::fs::read_dir(&data.0).map(Iterator::count).unwrap_or(0);
     assert_eq!(remaining, 0, "the data of the broker was not removed");
 }
 
 #[test]
 fn interrupted_row_does_not_blame_the_broker() {
     broker::build_broker();
-    let data =
-        TempDir(format!("{}/row-{}", env!("CARGO_TARGET_TMPDIR"), std::process::id()).into());
+    let data = broker::data_dir("row");
     let mut command = bench_command();
     command.args(["compare", "millrace", "millrace", "--scenario=queue-workers", "--prefill=1KiB"]);
     command.args(["--consumers=2", "--no-memory-warmer", "--data-dir", data.as_str()]);
@@ -158,7 +140,6 @@ fn interrupted_row_does_not_blame_the_broker() {
     let mut progress = BufReader::new(bench.child.stderr.take().expect("piped")).lines();
     assert!(progress.any(|line| line.expect("text").contains("prefilled")));
     send_signal("TERM", &bench.child);
-    let (status, text) = bench.finish();
-    assert_eq!(status, Some(4), "{text}");
+    let text = bench.finish_expecting(4);
     assert!(text.contains("| not run: interrupted |"), "{text}");
 }

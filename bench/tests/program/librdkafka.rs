@@ -1,9 +1,7 @@
 //! Runs the same workloads with the built-in client and with librdkafka against a millrace broker.
 
 use crate::running::RunningBench;
-use crate::support::{
-    StubBroker, TempDir, bench_command, combined_output, read_result, run_to_completion,
-};
+use crate::support::{StubBroker, TempDir, combined_output, read_result, run_to_completion};
 use crate::{broker, stalls};
 use serde_json::Value;
 
@@ -118,16 +116,11 @@ fn window_is_read_repeatedly() {
 fn target_that_exits_leaves_an_incomplete_result() {
     let stub = StubBroker::start(&[]);
     let directory = TempDir::new("rdkafka-exit");
-    let mut bench = RunningBench::start(
-        bench_command()
-            .args(["run", "--bootstrap", &stub.address, "--client", "librdkafka", "--rate", "200"])
-            .args(["--duration", "5m", "--warmup", "0s", "--consumers", "0", "--timeout", "5s"])
-            .args(["--out", directory.as_str()]),
-    );
+    let flags = ["--client", "librdkafka", "--rate", "200", "--timeout", "5s"];
+    let mut bench = RunningBench::produce(&stub, &directory, &flags);
     bench.wait_for_records();
     drop(stub);
-    let (status, text) = bench.finish();
-    assert_eq!(status, Some(4), "{text}");
+    bench.finish_expecting(4);
     let result = read_result(&directory.0);
     let reason = result["incomplete_reason"].as_str().expect("a reason");
     assert!(reason.contains("broker"), "{reason}");

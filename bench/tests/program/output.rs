@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use crate::running::RunningBench;
 use crate::signal::send_signal;
-use crate::support::{
-    self, StubBroker, TempDir, bench_command, combined_output, run_to_completion,
-};
+use crate::support::{self, StubBroker, TempDir, bench_command, run_expecting};
 
 #[test]
 fn exceeded_budgets_set_the_exit_status() {
@@ -14,8 +12,7 @@ fn exceeded_budgets_set_the_exit_status() {
     let run = ["run", "--bootstrap", &stub.address, "--duration", "300ms", "--warmup", "0s"];
     for (budget, status) in [("p50=10s", 0), ("p50=1ms", 6), ("errors=0", 0), ("rate=1M", 6)] {
         let flags = ["--rate", "100", "--consumers", "0", "--budget", budget];
-        let output = run_to_completion(&[&run[..], &flags].concat());
-        assert_eq!(output.status.code(), Some(status), "{budget}: {}", combined_output(&output));
+        run_expecting(status, &[&run[..], &flags].concat());
     }
 }
 
@@ -35,8 +32,7 @@ fn stalled_load_generator_sets_the_exit_status() {
     send_signal("STOP", &bench.child);
     std::thread::sleep(Duration::from_millis(500));
     send_signal("CONT", &bench.child);
-    let (status, text) = bench.finish();
-    assert_eq!(status, Some(3), "{text}");
+    let text = bench.finish_expecting(3);
     assert!(text.contains("the load generator was the bottleneck"), "{text}");
 }
 
@@ -65,17 +61,13 @@ fn new_result_replaces_an_earlier_one() {
         (&compare, &comparison_files, true),
         (&run, &run_files, true),
     ] {
-        let output = run_to_completion(&[command, &load].concat());
-        let text = combined_output(&output);
-        assert!(output.status.success(), "{text}");
+        let text = run_expecting(0, &[command, &load].concat());
         assert_eq!(text.contains("contains an earlier result"), warns, "{text}");
         assert_eq!(files(), expected_files);
     }
     let file = directory.0.join("other.txt");
     let file = file.to_str().expect("a UTF-8 path");
-    let output = run_to_completion(&[&run[..], &load[..8], &["--out", file]].concat());
-    let text = combined_output(&output);
-    assert_eq!(output.status.code(), Some(1), "{text}");
+    let text = run_expecting(1, &[&run[..], &load[..8], &["--out", file]].concat());
     assert!(text.contains("exists and is not a directory"), "{text}");
 }
 
@@ -117,13 +109,10 @@ fn html_report_loads_no_other_files() {
     let directory = TempDir::new("page");
     let run = ["run", "--bootstrap", &stub.address, "--rate", "500", "--duration", "300ms"];
     let flags = ["--warmup", "0s", "--consumers", "0", "--out", directory.as_str()];
-    let output = run_to_completion(&[&run[..], &flags].concat());
-    assert!(output.status.success(), "{}", combined_output(&output));
+    run_expecting(0, &[&run[..], &flags].concat());
     let combined = directory.0.join("combined.html");
     let report = ["report", directory.as_str(), directory.as_str(), "--out"];
-    let output =
-        run_to_completion(&[&report[..], &[combined.to_str().expect("a UTF-8 path")]].concat());
-    assert!(output.status.success(), "{}", combined_output(&output));
+    run_expecting(0, &[&report[..], &[combined.to_str().expect("a UTF-8 path")]].concat());
     for page in [directory.0.join("report.html"), combined] {
         let text = std::fs::read_to_string(&page).expect("the page exists");
         for reference in ["src=", "href=", "@import", "url(", "fetch("] {

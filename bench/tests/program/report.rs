@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::broker::build_broker;
 use crate::running::RunningBench;
 use crate::support::{
-    StubBroker, TempDir, bench_command, combined_output, read_result, run_benchmark,
+    StubBroker, TempDir, bench_command, combined_output, read_result, run_benchmark, run_expecting,
     run_to_completion,
 };
 
@@ -87,9 +87,7 @@ fn summary_of(name: &str, result: &Value) -> String {
     let directory = TempDir::new(name);
     std::fs::write(directory.0.join("result.json"), result.to_string()).expect("a new file");
     let page = format!("{}/report.html", directory.as_str());
-    let output = run_to_completion(&["report", directory.as_str(), "--text", "--out", &page]);
-    assert!(output.status.success(), "{}", combined_output(&output));
-    combined_output(&output)
+    run_expecting(0, &["report", directory.as_str(), "--text", "--out", &page])
 }
 
 #[test]

@@ -3,6 +3,8 @@
 use std::io::{BufRead, BufReader, Lines};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
+use crate::support::{StubBroker, TempDir, bench_command};
+
 /// A running instance of this program whose output can be awaited.
 pub struct RunningBench {
     pub child: Child,
@@ -16,6 +18,13 @@ impl RunningBench {
         let mut child = command.spawn().expect("the program starts");
         let stdout = BufReader::new(child.stdout.take().expect("piped")).lines();
         Self { child, stdout, output: String::new() }
+    }
+
+    /// Starts a run without consumers that lasts longer than any test.
+    pub fn produce(stub: &StubBroker, out: &TempDir, flags: &[&str]) -> Self {
+        let run = ["run", "--bootstrap", &stub.address, "--out", out.as_str()];
+        let load = ["--duration", "5m", "--warmup", "0s", "--consumers", "0"];
+        Self::start(bench_command().args(run).args(load).args(flags))
     }
 
     /// Waits for a line on standard output that contains `text`.
@@ -45,5 +54,12 @@ impl RunningBench {
         let ended = self.child.wait_with_output().expect("the program exits");
         let errors = String::from_utf8_lossy(&ended.stderr);
         (ended.status.code(), self.output + &errors)
+    }
+
+    #[track_caller]
+    pub fn finish_expecting(self, status: i32) -> String {
+        let (found, text) = self.finish();
+        assert_eq!(found, Some(status), "{text}");
+        text
     }
 }

@@ -1,7 +1,7 @@
 //! Runs with TLS and SASL.
 
 use crate::broker::run_with_broker;
-use crate::support::{TempDir, combined_output, run_to_completion};
+use crate::support::{TempDir, run_expecting};
 
 #[test]
 fn secured_run_renews_its_sessions() {
@@ -27,8 +27,7 @@ fn security_that_cannot_be_applied_is_a_usage_error() {
         (&["run", "--millrace", "--command-config", &file], "use --secure"),
         (&["perf-tools", "millrace", "millrace", "--secure"], "neither TLS nor SASL"),
     ] {
-        let output = run_to_completion(flags);
-        let text = combined_output(&output);
-        assert!(output.status.code() == Some(2) && text.contains(expected), "{flags:?}: {text}");
+        let text = run_expecting(2, flags);
+        assert!(text.contains(expected), "{flags:?}: {text}");
     }
 }

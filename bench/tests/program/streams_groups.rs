@@ -2,22 +2,20 @@
 
 use serde_json::Value;
 
-use crate::broker::build_broker;
-use crate::support::{TempDir, combined_output, run_to_completion};
+use crate::broker::{build_broker, data_dir};
+use crate::support::run_expecting;
 
 #[test]
 fn streams_groups_become_stable_in_each_run_and_are_deleted() {
     build_broker();
-    let data =
-        TempDir(format!("{}/streams-{}", env!("CARGO_TARGET_TMPDIR"), std::process::id()).into());
+    let data = data_dir("streams");
     let json = format!("{}/figures.json", data.as_str());
     let mut args = vec!["streams-groups", "millrace", "--data-dir", data.as_str(), "--json", &json];
     args.extend(["--groups=2", "--members=3", "--tasks=4", "--runs=2", "--initial-warmup=0s"]);
     args.extend(["--no-memory-warmer", "--millrace-override=millrace.wal.bytes=16777216"]);
     args.push("--millrace-override=offsets.topic.num.partitions=2");
-    let output = run_to_completion(&args);
-    let text = combined_output(&output);
-    assert!(output.status.success() && !text.contains("cannot delete"), "{text}");
+    let text = run_expecting(0, &args);
+    assert!(!text.contains("cannot delete"), "{text}");
     let result: Value =
         serde_json::from_slice(&std::fs::read(json).expect("a file")).expect("JSON");
     let figures = result[0]["figures"].as_array().expect("figures");

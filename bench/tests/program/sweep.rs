@@ -1,20 +1,17 @@
 //! The sweep over the numbers of shards.
 
-use crate::broker::build_broker;
-use crate::support::{TempDir, combined_output, read_result, run_to_completion};
+use crate::broker::{build_broker, data_dir};
+use crate::support::{TempDir, combined_output, read_result, run_expecting, run_to_completion};
 
 #[test]
 fn sweep_has_the_counts_of_each_number_of_shards_that_starts() {
     build_broker();
     let out = TempDir::new("sweep");
-    let data =
-        TempDir(format!("{}/sweep-{}", env!("CARGO_TARGET_TMPDIR"), std::process::id()).into());
+    let data = data_dir("sweep");
     let line = "scenario shards --millrace --shards=3,1,60000 --scenario=wide-tail --partitions=6 --rate=100 --threads=2 --pairs=2 \
                 --duration=1s --warmup=0s --initial-warmup=0s --no-memory-warmer --millrace-override=millrace.wal.bytes=16777216";
     let paths = ["--out", out.as_str(), "--data-dir", data.as_str()];
-    let output = run_to_completion(&line.split(' ').chain(paths).collect::<Vec<_>>());
-    let text = combined_output(&output);
-    assert_eq!(output.status.code(), Some(4), "{text}");
+    let text = run_expecting(4, &line.split(' ').chain(paths).collect::<Vec<_>>());
     assert!(text.contains("not run with millrace.shards=60000"), "{text}");
     let points = &read_result(&out.0)["workloads"][0]["points"];
     assert_eq!([&points[0]["shards"], &points[1]["shards"]], [1, 3]);
@@ -39,8 +36,7 @@ fn wrong_flags_of_sweeps_and_threads_are_refused_before_a_broker_starts() {
         ("run --millrace --threads=0", "from 1 to"),
         ("run --millrace --threads=2 --client=java", "--threads needs --client builtin"),
     ] {
-        let output = run_to_completion(&line.split(' ').collect::<Vec<_>>());
-        let text = combined_output(&output);
-        assert!(output.status.code() == Some(2) && text.contains(message), "{line}: {text}");
+        let text = run_expecting(2, &line.split(' ').collect::<Vec<_>>());
+        assert!(text.contains(message), "{line}: {text}");
     }
 }

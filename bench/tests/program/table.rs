@@ -1,8 +1,6 @@
 //! The table of scenarios.
 
-use std::path::PathBuf;
-
-use crate::broker::build_broker;
+use crate::broker::{build_broker, data_dir};
 use crate::support::{TempDir, combined_output, run_to_completion};
 
 /// Runs scenarios with these texts on two brokers. Returns the exit status, and the cells of each row.
@@ -15,16 +13,14 @@ fn run_table(name: &str, scenarios: &[&str]) -> (Option<i32>, Vec<Vec<String>>) 
         file
     };
     let files: Vec<String> = scenarios.iter().enumerate().map(save).collect();
-    let data =
-        PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}-{}", std::process::id()));
-    let (files, data_dir) = (files.join(","), data.to_str().expect("a UTF-8 path"));
+    let data = data_dir(name);
+    let files = files.join(",");
     let mut args = vec!["compare", "millrace", "millrace", "--scenario", &files];
-    args.extend(["--data-dir", data_dir, "--no-memory-warmer", "--pairs=2", "--rate=200"]);
+    args.extend(["--data-dir", data.as_str(), "--no-memory-warmer", "--pairs=2", "--rate=200"]);
     args.extend(["--duration=200ms", "--warmup=0s", "--initial-warmup=0s"]);
     args.extend(["--millrace-override=millrace.wal.bytes=16777216"]);
     args.extend(["--millrace-override=offsets.topic.num.partitions=1"]);
     let output = run_to_completion(&args);
-    std::fs::remove_dir_all(&data).ok();
     let printed = String::from_utf8_lossy(&output.stdout);
     let table = printed.lines().take_while(|line| !line.is_empty());
     let cells = |line: &str| line.split('|').skip(1).map(|cell| cell.trim().to_owned()).collect();

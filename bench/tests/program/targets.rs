@@ -5,9 +5,7 @@ use std::net::{TcpListener, TcpStream};
 
 use crate::running::RunningBench;
 use crate::signal::send_signal;
-use crate::support::{
-    StubBroker, TempDir, bench_command, combined_output, read_result, run_to_completion,
-};
+use crate::support::{StubBroker, TempDir, read_result, run_expecting};
 
 /// Listens on a free port and handles each connection with `handle`, in a thread that runs until the end of the tests.
 fn start_listener(handle: fn(TcpStream)) -> String {
@@ -23,10 +21,8 @@ fn start_listener(handle: fn(TcpStream)) -> String {
 fn silent_target_ends_the_run() {
     // Keeps the connections open without responding.
     let address = start_listener(std::mem::forget);
-    let output =
-        run_to_completion(&["run", "--bootstrap", &address, "--timeout", "500ms", "--topic", "t"]);
-    let text = combined_output(&output);
-    assert_eq!(output.status.code(), Some(1), "{text}");
+    let text =
+        run_expecting(1, &["run", "--bootstrap", &address, "--timeout", "500ms", "--topic", "t"]);
     assert!(text.contains("no response within 0.5 s"), "{text}");
 }
 
@@ -58,9 +54,7 @@ fn other_protocols_are_recognized() {
         (unused, "cannot connect"),
         ("nowhere.invalid:9092", "cannot resolve"),
     ] {
-        let output = run_to_completion(&["run", "--bootstrap", address, "--duration", "1s"]);
-        let text = combined_output(&output);
-        assert_eq!(output.status.code(), Some(1), "{address}: {text}");
+        let text = run_expecting(1, &["run", "--bootstrap", address, "--duration", "1s"]);
         assert!(text.contains(reason), "{address}: {text}");
     }
 }
@@ -77,16 +71,11 @@ fn target_that_fails_during_a_run_leaves_an_incomplete_result() {
     {
         let stub = StubBroker::start(&[]);
         let directory = TempDir::new(name);
-        let mut bench = RunningBench::start(
-            bench_command()
-                .args(["run", "--bootstrap", &stub.address, "--topic", "t", "--rate", "200"])
-                .args(["--duration", "5m", "--warmup", "0s", "--consumers", "0"])
-                .args(["--timeout", "4s", "--out", directory.as_str()]),
-        );
+        let flags = ["--topic", "t", "--rate", "200", "--timeout", "4s"];
+        let mut bench = RunningBench::produce(&stub, &directory, &flags);
         bench.wait_for_records();
         let _stub = fail(stub);
-        let (status, text) = bench.finish();
-        assert_eq!(status, Some(4), "{text}");
+        bench.finish_expecting(4);
         let result = read_result(&directory.0);
         let incomplete_reason = result["incomplete_reason"].as_str().expect("a reason");
         assert!(incomplete_reason.contains(reason), "{incomplete_reason}");
@@ -98,9 +87,6 @@ fn target_that_fails_during_a_run_leaves_an_incomplete_result() {
 fn verify_reports_discarded_records_as_lost() {
     let stub = StubBroker::start(&[]);
     let flags = ["--topic", "t", "--records", "100", "--duration", "1s", "--retry-timeout", "1s"];
-    let output =
-        run_to_completion(&[&["verify", "--bootstrap", &stub.address][..], &flags].concat());
-    let text = combined_output(&output);
-    assert_eq!(output.status.code(), Some(5), "{text}");
+    let text = run_expecting(5, &[&["verify", "--bootstrap", &stub.address][..], &flags].concat());
     assert!(text.contains("lost 100") && !text.contains("no violations"), "{text}");
 }

@@ -6,7 +6,7 @@ use crate::broker::run_with_broker;
 use crate::running::RunningBench;
 use crate::signal::send_signal;
 use crate::stalls::repeat_after_stall;
-use crate::support::{StubBroker, TempDir, bench_command, read_result};
+use crate::support::{StubBroker, TempDir, read_result};
 
 fn run(name: &str, flags: &str) -> (Value, String) {
     let flags = format!(
@@ -57,25 +57,17 @@ fn run_ends_when_all_threads_together_have_read_the_prefill() {
 fn interrupt_or_lost_broker_ends_all_threads_and_keeps_their_records() {
     for (is_interrupt, reason) in [(true, "interrupted"), (false, "closed a connection")] {
         let (stub, directory) = (StubBroker::start(&[]), TempDir::new("threads-end"));
-        let mut command = bench_command();
-        command.args(["run", "--bootstrap", &stub.address, "--out", directory.as_str()]);
-        command.args(
-            "--threads=3 --producers=3 --consumers=0 --rate=90 --duration=5m --warmup=0s"
-                .split(' '),
-        );
-        let mut bench = RunningBench::start(&mut command);
+        let flags = ["--threads=3", "--producers=3", "--rate=90"];
+        let mut bench = RunningBench::produce(&stub, &directory, &flags);
         bench.wait_for_records();
         if is_interrupt {
             send_signal("INT", &bench.child)
         } else {
             drop(stub)
         }
-        let (status, text) = bench.finish();
+        let text = bench.finish_expecting(4);
         let result = read_result(&directory.0);
-        assert!(
-            status == Some(4) && result["incomplete_reason"].to_string().contains(reason),
-            "{text}"
-        );
+        assert!(result["incomplete_reason"].to_string().contains(reason), "{text}");
         assert!(result["produce"]["latency_us"]["count"].as_u64() > Some(0), "{text}");
     }
 }

@@ -64,6 +64,15 @@ pub fn run_to_completion(args: &[&str]) -> Output {
     bench_command().args(args).output().expect("the program starts")
 }
 
+/// Runs the program, which must exit with `status`. Returns the printed text.
+#[track_caller]
+pub fn run_expecting(status: i32, args: &[&str]) -> String {
+    let output = run_to_completion(args);
+    let text = combined_output(&output);
+    assert_eq!(output.status.code(), Some(status), "{args:?}: {text}");
+    text
+}
+
 /// Standard output followed by standard error.
 pub fn combined_output(output: &Output) -> String {
     let both = [&output.stdout[..], &output.stderr[..]].concat();
@@ -81,7 +90,6 @@ pub fn run_benchmark(name: &str, address: &str, flags: &[&str]) -> serde_json::V
     let directory = TempDir::new(name);
     let mut args = vec!["run", "--bootstrap", address, "--out", directory.as_str()];
     args.extend(flags);
-    let output = run_to_completion(&args);
-    assert!(output.status.success(), "{}", combined_output(&output));
+    run_expecting(0, &args);
     read_result(&directory.0)
 }

@@ -4,15 +4,13 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use millrace_engine::shard::call::{
-    Acks, Append, AppendItem, AppendOrigin, ReadError, TruncateLog,
-};
+use millrace_engine::shard::call::{AppendItem, ReadError, TruncateLog};
 use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
 use millrace_formats::record::varint::take_varlong;
 use millrace_formats::types::Offset;
 use millrace_metadata::controller::call::NewTopic;
 
-use super::context::{DiskFault, SimClient, SimContext, call_owner, sleep};
+use super::context::{DiskFault, SimClient, SimContext, call_owner, client_append, sleep};
 use super::expected_keys::{Key, KeyedLog, Version, is_tombstone};
 use super::model::PartitionKey;
 use super::{admin, read};
@@ -79,12 +77,7 @@ async fn append(context: &Rc<SimContext>, client: &SimClient, partition: Partiti
         })
         .collect();
     let records = build_batch(&writes, client.env().wall_ms());
-    let append = Append {
-        items: vec![AppendItem { partition: id, records }],
-        acks: Acks::All,
-        timeout_ms: 30_000,
-        origin: AppendOrigin::Client { zstd_allowed: true },
-    };
+    let append = client_append(vec![AppendItem { partition: id, records }]);
     match call_owner(context, client, id, append).await.results.pop() {
         Some(Ok(appended)) => {
             context.trace(|| format!("  compacted: {writes:?} at {}", appended.base_offset));

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use millrace_base::typed_call::TypedCall;
 use millrace_engine::rpc::ShardClient;
-use millrace_engine::shard::call::Call;
+use millrace_engine::shard::call::{Acks, Append, AppendItem, AppendOrigin, Call};
 use millrace_formats::types::{ShardId, TopicPartition};
 use millrace_io::sim::Sim;
 
@@ -282,6 +282,12 @@ impl SimContext {
 pub async fn sleep(client: &SimClient, nanos: u64) {
     let now = client.env().now();
     client.env().sleep_until(millrace_formats::types::Nanos(now.0 + nanos)).await;
+}
+
+/// The append of a client that waits for all replicas.
+pub fn client_append(items: Vec<AppendItem>) -> Append {
+    let origin = AppendOrigin::Client { zstd_allowed: true };
+    Append { items, acks: Acks::All, timeout_ms: 30_000, origin }
 }
 
 /// Sends a call to the shard that owns a partition.

@@ -7,11 +7,11 @@ use bytes::Bytes;
 use millrace_base::limits::WAL_FILE_BYTES;
 use millrace_engine::partition::AppendError;
 use millrace_engine::partition::producers::ProducerError;
-use millrace_engine::shard::call::{Acks, Append, AppendItem, AppendOrigin, Appended};
+use millrace_engine::shard::call::{Acks, Append, AppendItem, Appended};
 use millrace_formats::types::TopicPartition;
 
 use super::batch::{self, BatchId};
-use super::context::{DiskFault, SimClient, SimContext, sleep};
+use super::context::{DiskFault, SimClient, SimContext, client_append, sleep};
 use super::idempotent_producers::{IN_FLIGHT_MAX, ProducerIndex};
 use super::model::PartitionKey;
 use super::read;
@@ -110,15 +110,7 @@ fn send_plain_append(
     if items.is_empty() {
         return;
     }
-    let pending = client.call(
-        shard,
-        Append {
-            items,
-            acks,
-            timeout_ms: 30_000,
-            origin: AppendOrigin::Client { zstd_allowed: true },
-        },
-    );
+    let pending = client.call(shard, Append { acks, ..client_append(items) });
     let (context, client) = (Rc::clone(context), client.clone());
     client.env().clone().spawn(async move {
         let call = context.start_call("an append");
@@ -264,15 +256,7 @@ fn send_next_batch(
         earlier_io_error: earlier_io_error(context, client, key),
     };
     let items = vec![AppendItem { partition, records: built }];
-    let pending = client.call(
-        shard,
-        Append {
-            items,
-            acks: Acks::All,
-            timeout_ms: 30_000,
-            origin: AppendOrigin::Client { zstd_allowed: true },
-        },
-    );
+    let pending = client.call(shard, client_append(items));
     let (context, client) = (Rc::clone(context), client.clone());
     client.env().clone().spawn(async move {
         let call = context.start_call("an idempotent append");
@@ -329,18 +313,13 @@ fn check_retriable_error(
     sent: &InFlightBatch,
     error: &AppendError,
 ) {
-    if *error == AppendError::NotLeader
-        && (client.is_stopping() || context.may_move(sent.partition))
-    {
-        return;
-    }
-    if *error == AppendError::NotLeader {
+    if *error != AppendError::NotLeader {
+        record_rejection(context, client, sent, error);
+    } else if !client.is_stopping() && !context.may_move(sent.partition) {
         context.fail_unless_affected(client, sent.partition, || {
             format!("batch {} {:?}: {error}", sent.id, sent.partition)
         });
-        return;
     }
-    record_rejection(context, client, sent, error);
 }
 
 /// Sends all unacknowledged batches again, one at a time.
@@ -415,13 +394,7 @@ async fn resend_batch(
     partition: TopicPartition,
     records: Bytes,
 ) -> Option<Result<Appended, AppendError>> {
-    let items = vec![AppendItem { partition, records }];
-    let call = Append {
-        items,
-        acks: Acks::All,
-        timeout_ms: 30_000,
-        origin: AppendOrigin::Client { zstd_allowed: true },
-    };
+    let call = client_append(vec![AppendItem { partition, records }]);
     let _call = context.start_call("a resent append");
     client.call(client.owner(partition), call).await.results.pop()
 }

@@ -8,25 +8,22 @@ use millrace_engine::partition::AppendError;
 use millrace_engine::shard::call::{GetStats, ReadError};
 use millrace_engine::shard::stats::ShardStats;
 use millrace_engine::storage::write::wal_file::list_wal_files;
-use millrace_io::memory::{align_down, align_up};
+use millrace_io::memory::align_down;
 use millrace_io::sim::Sim;
 use millrace_io::{Env, File, OpenMode};
 
+use crate::broker::disk::write_file;
 use crate::broker::harness::{
-    LOG_DIR, SimClient, append, append_value, create_topic, partition, read, with_broker,
+    LOG_DIR, SimClient, append, append_value, crash, create_topic, partition, read, sleep,
+    with_broker,
 };
+use crate::jobs::test_shard::file_bytes;
 
 const RECORDS: i64 = 12;
 const RECORD_BYTES: usize = 20_000;
 
-fn log_path() -> PathBuf {
+pub fn log_path() -> PathBuf {
     Path::new(LOG_DIR).join("orders-0").join("00000000000000000000.log")
-}
-
-pub async fn read_file(env: &Env, path: &Path) -> Vec<u8> {
-    let file = env.open(path, OpenMode::ReadOnly).await.unwrap();
-    let size = file.size().await.unwrap();
-    file.read_at(0, align_up(size) as usize).await.unwrap().to_vec()
 }
 
 /// Flips a bit in the byte at a position, durably.
@@ -66,7 +63,7 @@ async fn write_records(client: &SimClient) -> String {
         assert_eq!(append(client, "orders", RECORD_BYTES).await, Ok(offset));
     }
     // The records are flushed to the segment.
-    client.env().sleep_until(client.env().now().plus_ms(15_000)).await;
+    sleep(client, 15_000).await;
     // Larger appends may bypass the WAL.
     let bytes = usize::try_from(DIRECT_APPEND_BYTES_MIN.get()).unwrap() - 1_000;
     for _ in 0..24_000_000 / bytes {
@@ -76,24 +73,20 @@ async fn write_records(client: &SimClient) -> String {
 }
 
 /// The statistics of the shard that owns `orders`.
-async fn stats(client: &SimClient) -> ShardStats {
+pub async fn stats(client: &SimClient) -> ShardStats {
     let owner = client.owner(partition(client, "orders"));
     *client.call(owner, GetStats).await
 }
 
 /// Crashes and flips a bit in one record. Returns the content of the segment file.
 fn crash_and_flip(sim: &Sim, is_power_cut: bool, corrupt: i64) -> Vec<u8> {
-    if is_power_cut {
-        sim.power_cut()
-    } else {
-        sim.kill()
-    }
+    crash(sim, is_power_cut);
     let env = sim.env(0);
     let flipped = sim.run(async move {
-        let whole = read_file(&env, &log_path()).await.len() as u64;
+        let whole = file_bytes(&env, &log_path()).await.len() as u64;
         assert!(whole > RECORDS as u64 * RECORD_BYTES as u64);
         flip_bit(&env, &log_path(), whole / RECORDS as u64 * corrupt as u64 + 5_000).await;
-        read_file(&env, &log_path()).await
+        file_bytes(&env, &log_path()).await
     });
     flipped.unwrap()
 }
@@ -105,7 +98,7 @@ fn corruption_before_the_recovery_point_is_reported_and_not_truncated() {
         // Shorter than the checkpoint interval: recovery points are also written when WAL files are reused.
         with_broker(&sim, |client| async move {
             write_records(&client).await;
-            client.env().sleep_until(client.env().now().plus_ms(2_000)).await;
+            sleep(&client, 2_000).await;
         });
         let before = crash_and_flip(&sim, seed % 2 == 0, corrupt);
         let after = with_broker(&sim, move |client| async move {
@@ -121,7 +114,7 @@ fn corruption_before_the_recovery_point_is_reported_and_not_truncated() {
             let stats = stats(&client).await;
             assert_eq!((stats.corrupt_ranges, stats.unrecoverable_tails), (1, 0));
             assert!(!read(&client, "orders", RECORDS).await.unwrap().is_empty());
-            read_file(client.env(), &log_path()).await
+            file_bytes(client.env(), &log_path()).await
         });
         assert!(after.starts_with(&before), "record {corrupt}: the segment was truncated");
     }
@@ -133,7 +126,7 @@ fn unrecoverable_tail_is_kept_and_blocks_appends() {
     let sim = Sim::new(50);
     let others = with_broker(&sim, |client| async move {
         let others = write_records(&client).await;
-        client.env().sleep_until(client.env().now().plus_ms(2_000)).await;
+        sleep(&client, 2_000).await;
         others
     });
     let before = crash_and_flip(&sim, false, RECORDS - 1);
@@ -147,8 +140,8 @@ fn unrecoverable_tail_is_kept_and_blocks_appends() {
             append(&client, &others, 10).await.unwrap();
             assert_eq!(stats(&client).await.unrecoverable_tails, 1);
             // The next recovery points must still contain the old end of the log.
-            client.env().sleep_until(client.env().now().plus_ms(70_000)).await;
-            read_file(client.env(), &log_path()).await
+            sleep(&client, 70_000).await;
+            file_bytes(client.env(), &log_path()).await
         });
         assert!(after == before, "the segment was truncated");
         sim.kill();
@@ -170,10 +163,9 @@ fn loss_known_only_from_a_corrupt_wal_entry_is_remembered() {
                 append(&client, "orders", 10).await.unwrap();
             }
             // The records are flushed to the segment. Starting a new WAL file writes recovery points.
-            let until = |ms| client.env().sleep_until(client.env().now().plus_ms(ms));
-            until(15_000).await;
+            sleep(&client, 15_000).await;
             append(&client, &others, 10).await.unwrap();
-            until(2_000).await;
+            sleep(&client, 2_000).await;
             // Keeps the simulated clock from jumping ahead, so that nothing else is flushed.
             let env = client.env().clone();
             client.env().spawn(async move {
@@ -189,7 +181,7 @@ fn loss_known_only_from_a_corrupt_wal_entry_is_remembered() {
         let env = sim.env(0);
         let flipped = sim.run(async move {
             for (_, _, path) in list_wal_files(&env, Path::new(LOG_DIR)).await.unwrap() {
-                let bytes = read_file(&env, &path).await;
+                let bytes = file_bytes(&env, &path).await;
                 if let Some(at) = bytes.windows(LOST.len()).position(|window| window == LOST) {
                     flip_bit(&env, &path, at as u64).await;
                     return true;
@@ -202,7 +194,7 @@ fn loss_known_only_from_a_corrupt_wal_entry_is_remembered() {
         for start in 0..3 {
             with_broker(&sim, move |client| async move {
                 // The WAL files of the previous run are deleted.
-                client.env().sleep_until(client.env().now().plus_ms(3_000)).await;
+                sleep(&client, 3_000).await;
                 let what = format!("seed {seed}, start {start}");
                 assert_eq!(read(&client, "orders", lost).await, Err(ReadError::Corrupt), "{what}");
                 let stats = stats(&client).await;
@@ -227,10 +219,9 @@ fn recovery_points_are_written_periodically() {
     let path = |shard: u16| Path::new(LOG_DIR).join(format!("millrace-recovery-points-{shard}"));
     let points = with_broker(&sim, move |client| async move {
         create_topic(&client, "orders").await;
-        let until = |ms| client.env().sleep_until(client.env().now().plus_ms(ms));
-        until(61_000).await;
+        sleep(&client, 61_000).await;
         append(&client, "orders", 10).await.unwrap();
-        until(70_000).await;
+        sleep(&client, 70_000).await;
         let mut text = String::new();
         for shard in 0..2 {
             let read = client.env().read_file(&path(shard), 1 << 20).await.unwrap_or_default();
@@ -255,12 +246,8 @@ fn high_watermarks_of_kafka_are_taken_over() {
         partition(&client, "orders").topic_id
     });
     sim.kill();
-    let env = sim.env(0);
-    let written = sim.run(async move {
-        let path = Path::new(LOG_DIR).join("replication-offset-checkpoint");
-        env.write_file_atomically(&path, "0\n1\norders 0 7\n".into()).await.is_ok()
-    });
-    assert!(written.unwrap());
+    let path = Path::new(LOG_DIR).join("replication-offset-checkpoint");
+    write_file(&sim, path, "0\n1\norders 0 7\n");
     let text = with_broker(&sim, move |client| async move {
         // Kafka names topics, whose names can be used again.
         let path = Path::new(LOG_DIR).join("millrace-high-watermarks-0");

@@ -28,8 +28,9 @@ use millrace_metadata::record::{self, MetadataRecord};
 use millrace_metadata::snapshot::SnapshotId;
 use millrace_metadata::topics::{DIRECTORY_LOST, DIRECTORY_UNASSIGNED, NO_LEADER};
 
+use crate::broker::disk::{create_file, remove_dir};
 use crate::broker::harness::{
-    LOG_DIR, SimClient, append, settings, start_member, start_with_settings,
+    LOG_DIR, SimClient, append, settings, sleep, start_member, startup_error,
 };
 
 const TOPIC: Uuid = Uuid(700);
@@ -146,7 +147,7 @@ impl Controllers {
                     client.signals().broker_epoch.set(broker_epoch);
                 }
                 while client.image().provenance.offset + 1 < controllers.end() {
-                    client.env().sleep_until(client.env().now().plus_ms(10)).await;
+                    sleep(&client, 10).await;
                 }
                 for shard in 0..client.shards() {
                     client.call(shard, AwaitRecovery).await;
@@ -273,10 +274,7 @@ fn replica_that_was_never_created_is_lost_only_if_a_log_directory_is() {
         controllers.start(&sim, both, |_| true).unwrap();
         sim.kill();
         if is_replaced {
-            let env = sim.env(0);
-            sim.run(async move { env.remove_dir(Path::new(SECOND_LOG_DIR)).await })
-                .unwrap()
-                .unwrap();
+            remove_dir(&sim, SECOND_LOG_DIR);
         }
         let topic_id = Uuid(701);
         controllers.append(record::Topic { name: "t".into(), topic_id });
@@ -316,13 +314,12 @@ fn missing_log_is_created_again_only_when_another_broker_leads_it() {
             directories: vec![client.online_log_dirs()[0], Uuid(900)],
             ..Default::default()
         });
-        client.env().sleep_until(client.env().now().plus_ms(1_000)).await;
+        sleep(&client, 1_000).await;
         assert_eq!(append(&client, "t", 10).await, Ok(0));
     };
     controllers.run(&sim, settings(2), |_| true, populate).unwrap();
     sim.kill();
-    let env = sim.env(0);
-    sim.run(async move { env.remove_dir(&Path::new(LOG_DIR).join("t-0")).await }).unwrap().unwrap();
+    remove_dir(&sim, Path::new(LOG_DIR).join("t-0"));
     controllers.start(&sim, settings(2), |_| true).unwrap();
     run_for_a_second(&sim);
     sim.kill();
@@ -470,18 +467,9 @@ fn single_node_does_not_start_on_a_metadata_log_with_acls() {
         env.write_file_atomically(&dir.join("00000000000000000000.log"), log).await
     };
     sim.run(write).unwrap().unwrap();
-    let error = start_with_settings(&sim, settings(2), |_| async {}).err().unwrap();
+    let error = startup_error(&sim, settings(2));
     assert!(error.contains("ACLs"), "{error}");
     assert!(!has_replica(&sim));
-}
-
-fn write_file(sim: &Sim, path: PathBuf, bytes: Bytes) {
-    let env = sim.env(0);
-    let write = async move {
-        env.create_dir(path.parent().unwrap()).await?;
-        env.write_file_atomically(&path, bytes).await
-    };
-    sim.run(write).unwrap().unwrap();
 }
 
 #[test]
@@ -492,7 +480,7 @@ fn previous_epoch_is_reported_only_if_no_replica_is_lost() {
         sim.kill();
         if is_clean {
             let marker = Path::new(LOG_DIR).join(CLEAN_SHUTDOWN);
-            write_file(&sim, marker, format_clean_shutdown(7).into());
+            create_file(&sim, marker, format_clean_shutdown(7));
         }
         controllers.start(&sim, settings(2), |_| true).unwrap();
         controllers.previous_epoch.get()
@@ -520,7 +508,7 @@ fn flushed_epoch_is_reported_only_after_a_run_that_flushed_and_without_a_repair(
     let run = |fsync, registers: fn(&Controllers) -> bool| {
         sim.kill();
         let idle = async |client: SimClient| {
-            client.env().sleep_until(client.env().now().plus_ms(500)).await;
+            sleep(&client, 500).await;
         };
         let settings = EngineSettings { fsync, ..settings(2) };
         let signals = controllers.run(&sim, settings, registers, idle).unwrap();
@@ -534,7 +522,7 @@ fn flushed_epoch_is_reported_only_after_a_run_that_flushed_and_without_a_repair(
     assert_eq!(run(true, |_| true).0, -1, "the previous run has not flushed");
     assert_eq!(controllers.disk_epoch.get(), first);
     sim.kill();
-    write_file(&sim, Path::new(LOG_DIR).join(CLEAN_SHUTDOWN), format_clean_shutdown(-1).into());
+    create_file(&sim, Path::new(LOG_DIR).join(CLEAN_SHUTDOWN), format_clean_shutdown(-1));
     assert_eq!(run(true, |_| false).0, -1, "a repair has voided the epoch");
     let (reported, last) = run(true, |_| true);
     assert_eq!(reported, -1, "that outlasts a start without a registration");
@@ -558,6 +546,6 @@ fn broker_joins_with_a_share_group_in_a_log_of_kafka() {
     let mut batch = BatchBuilder::new(BatchOptions::default());
     batch.push(1_000, Some(b"\0\x0b\0\x05queue"), Some(&[0; 15]), &[]).unwrap();
     let path = Path::new(LOG_DIR).join("__consumer_offsets-0/00000000000000000000.log");
-    write_file(&sim, path, batch.finish());
+    create_file(&sim, path, batch.finish());
     controllers.start(&sim, settings(2), |_| true).expect("share groups are served");
 }

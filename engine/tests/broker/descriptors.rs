@@ -8,7 +8,7 @@ use millrace_engine::storage::DescriptorBudget;
 use millrace_io::sim::Sim;
 
 use crate::broker::harness::{
-    SimClient, append, create_topic, read_all, run_broker, settings, stop,
+    SimClient, append, create_topic, read_all, run_broker, settings, sleep, stop,
 };
 
 const DESCRIPTORS: usize = DescriptorBudget::SMALLEST;
@@ -70,24 +70,23 @@ fn a_partition_opens_when_descriptors_are_free_again() {
     let sim = Rc::new(Sim::new(3));
     let machine = Rc::clone(&sim);
     run_broker(&sim, one_shard(DESCRIPTORS), async move |client: SimClient| {
-        let sleep = async |ms| client.env().sleep_until(client.env().now().plus_ms(ms)).await;
         create_topic(&client, "old").await;
         assert_eq!(append(&client, "old", 10).await, Ok(0));
-        sleep(1_000).await;
+        sleep(&client, 1_000).await;
         assert_eq!(append(&client, "old", 10).await, Ok(1));
         machine.descriptors().set_limit(Some(0));
         create_topic(&client, "new").await;
-        sleep(2_000).await;
+        sleep(&client, 2_000).await;
         assert_eq!(append(&client, "old", 10).await, Ok(2), "the WAL file stays open");
         // Idle partitions and checkpoints are due meanwhile.
-        sleep(70_000).await;
+        sleep(&client, 70_000).await;
         let stats = client.call(0, GetStats).await;
         assert_eq!((stats.partitions_opening, stats.is_offline), (1, false));
         assert!(stats.resource_waits > 0 && client.signals().readiness.lacks_resources());
         machine.descriptors().set_limit(None);
         assert_eq!(append(&client, "new", 10).await, Ok(0));
         assert_eq!(append(&client, "old", 400_000).await, Ok(3));
-        sleep(1_000).await;
+        sleep(&client, 1_000).await;
         read_all(&client, "old", 4).await;
         assert!(!client.signals().readiness.lacks_resources());
     });

@@ -13,13 +13,13 @@ use millrace_coordinators::group::call::{
     SyncCall,
 };
 use millrace_engine::partition::AppendError;
-use millrace_engine::shard::call::{DeleteRecords, DeleteRecordsItem, GetStats};
+use millrace_engine::shard::call::GetStats;
 use millrace_formats::types::TopicId;
 use millrace_io::sim::{Fault, FaultRule, OpKind, Sim};
 
 use crate::broker::harness::{
-    LOG_DIR, SimClient, append, create_topic, delete_topic, partition, read, read_all, start,
-    with_broker,
+    LOG_DIR, SimClient, append, create_topic, delete_records, delete_topic, partition, read,
+    read_all, shut_down, sleep, start, with_broker,
 };
 
 const CAPACITY: u64 = 80 << 20;
@@ -47,15 +47,8 @@ async fn await_append(client: &SimClient, topic: &str) -> i64 {
             return offset;
         }
         assert!(client.env().now().ms_since(began) < RESUME_TIMEOUT_MS, "appends do not resume");
-        client.env().sleep_until(client.env().now().plus_ms(100)).await;
+        sleep(client, 100).await;
     }
-}
-
-async fn delete_records(client: &SimClient, topic: &str, before_offset: i64) {
-    let partition = partition(client, topic);
-    let item = DeleteRecordsItem { partition, before_offset, timeout_ms: 30_000 };
-    let results = client.call(client.owner(partition), DeleteRecords(vec![item])).await;
-    assert_eq!(results[0].as_ref().expect("they are deleted"), &before_offset);
 }
 
 fn full_disk(seed: u64) -> Sim {
@@ -98,7 +91,7 @@ fn records_that_were_deleted_on_a_full_disk_stay_deleted_after_a_crash() {
             machine.add_fault(FaultRule::Next(OpKind::Write, file, Fault::NoSpace));
         }
         delete_records(&client, "t", 1).await;
-        client.env().sleep_until(client.env().now().plus_ms(RESUME_TIMEOUT_MS)).await;
+        sleep(&client, RESUME_TIMEOUT_MS).await;
     });
     sim.kill();
     with_broker(&sim, |client| async move {
@@ -133,7 +126,7 @@ async fn append_until_full_concurrently(client: &SimClient, topics: &[String], b
         });
     }
     while left.get() > 0 {
-        client.env().sleep_until(client.env().now().plus_ms(20)).await;
+        sleep(client, 20).await;
     }
 }
 
@@ -166,7 +159,7 @@ fn all_topics_resume_when_space_for_their_pending_records_is_freed() {
             }
             append_until_full_concurrently(&client, &topics, bytes).await;
             let ops = world.disk_ops();
-            client.env().sleep_until(client.env().now().plus_ms(2_000)).await;
+            sleep(&client, 2_000).await;
             let ops = world.disk_ops() - ops;
             assert!(ops < 200 + 20 * count, "{case}: {ops} operations in 2 s");
             let more = tail_bytes(&client).await + count * SLACK;
@@ -185,7 +178,7 @@ fn all_topics_resume_when_space_for_their_pending_records_is_freed() {
                     waited_ms < RESUME_TIMEOUT_MS,
                     "{case}: appends still fail after {waited_ms} ms: {blocked:?}"
                 );
-                client.env().sleep_until(client.env().now().plus_ms(20)).await;
+                sleep(&client, 20).await;
             }
         });
     }
@@ -200,11 +193,11 @@ fn appends_resume_after_a_copy_on_write_disk_was_full() {
     let end = with_broker(&sim, |client| async move {
         create_topic(&client, "t").await;
         for _ in 0..3 {
-            client.env().sleep_until(client.env().now().plus_ms(1_500)).await;
+            sleep(&client, 1_500).await;
             append(&client, "t", 100).await.expect("the disk has space");
             world.set_disk_capacity(Some(0));
             append_until_full_concurrently(&client, &vec!["t".to_owned(); 3], 100).await;
-            client.env().sleep_until(client.env().now().plus_ms(2_500)).await;
+            sleep(&client, 2_500).await;
             world.set_disk_capacity(None);
             await_append(&client, "t").await;
         }
@@ -223,7 +216,7 @@ fn records_for_which_the_wal_has_no_space_are_committed_in_their_segment() {
         let end = with_broker(&sim, move |client| async move {
             create_topic(&client, "t").await;
             create_topic(&client, "other").await;
-            client.env().sleep_until(client.env().now().plus_ms(2_000)).await;
+            sleep(&client, 2_000).await;
             let stall = Fault::Stall(3_000_000_000);
             world.add_fault(FaultRule::Next(OpKind::Write, "t-0/0".to_owned(), stall));
             while world.triggered_faults().is_empty() {
@@ -232,7 +225,7 @@ fn records_for_which_the_wal_has_no_space_are_committed_in_their_segment() {
             world.add_fault(FaultRule::Next(kind, "millrace-wal-".to_owned(), Fault::NoSpace));
             let after_the_gap = async {
                 // The write-ahead log is in use again by then.
-                client.env().sleep_until(client.env().now().plus_ms(1_500)).await;
+                sleep(&client, 1_500).await;
                 let offset = append(&client, "t", 100).await.expect("the segment has space");
                 append(&client, "other", 100).await.expect("the disk has space");
                 offset + 1
@@ -261,12 +254,12 @@ fn segments_are_still_deleted_after_a_directory_flush_found_the_disk_full() {
         for _ in 0..9 {
             append(&client, "t", 1_000_000).await.expect("the disk has space");
         }
-        client.env().sleep_until(client.env().now().plus_ms(2 * IDLE_MS)).await;
+        sleep(&client, 2 * IDLE_MS).await;
         for _ in 0..2 {
             world.add_fault(FaultRule::Next(OpKind::SyncDir, "t-0".to_owned(), Fault::NoSpace));
         }
         delete_records(&client, "t", 8).await;
-        client.env().sleep_until(client.env().now().plus_ms(400_000)).await;
+        sleep(&client, 400_000).await;
         let files = client.env().list_dir(&Path::new(LOG_DIR).join("t-0")).await.unwrap();
         let logs: Vec<_> = files.iter().filter(|file| file.name.contains(".log")).collect();
         assert_eq!((logs.len(), world.triggered_faults().len()), (1, 2), "{logs:?}");
@@ -282,7 +275,7 @@ fn failed_truncation_of_an_idle_segment_does_not_block_appends() {
             client.env().simulated().fail_next(OpKind::Truncate, Fault::NoSpace);
         }
         // The idle partition is flushed now, and its reserved space would be released.
-        client.env().sleep_until(client.env().now().plus_ms(3 * IDLE_MS)).await;
+        sleep(&client, 3 * IDLE_MS).await;
         await_append(&client, "kept").await;
         read_all(&client, "kept", 2).await;
     });
@@ -296,7 +289,7 @@ fn appends_to_a_failed_disk_fail_immediately_even_if_memory_is_full() {
     with_broker(&sim, |client| async move {
         create_topic(&client, "lost").await;
         append(&client, "lost", 1_000).await.expect("the disk has space");
-        client.env().sleep_until(client.env().now().plus_ms(2 * IDLE_MS)).await;
+        sleep(&client, 2 * IDLE_MS).await;
         // Memory fills up during the stalled write, which then fails.
         let next = |kind, fault| FaultRule::Next(kind, "lost-0/".to_owned(), fault);
         world.add_fault(next(OpKind::Write, Fault::Stall(1_000_000_000)));
@@ -314,10 +307,7 @@ fn broker_can_stop_on_a_full_disk() {
         create_topic(&client, "fill").await;
         append_until_full(&client, "fill").await
     });
-    stop.shutdown.start();
-    while ended.get() < 2 {
-        assert!(sim.run_steps(100) > 0, "the broker is stuck instead of stopping");
-    }
+    shut_down(&sim, &stop, &ended, 2);
     with_broker(&sim, move |client| async move { read_all(&client, "fill", count).await });
 }
 
@@ -460,10 +450,10 @@ fn no_session_expires_while_the_disk_is_stalled() {
             instance_id: None,
         };
         // Later than the session timeout after the start of the stall, but not after its end.
-        client.env().sleep_until(client.env().now().plus_ms(3_000)).await;
+        sleep(&client, 3_000).await;
         let alive = call_group(&client, heartbeat.clone()).await;
         assert_eq!(alive, Ok(()));
-        client.env().sleep_until(client.env().now().plus_ms(7_000)).await;
+        sleep(&client, 7_000).await;
         let gone = call_group(&client, heartbeat).await;
         assert!(gone.is_err(), "the session expires without heartbeats");
     });

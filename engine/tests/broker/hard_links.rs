@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use bytes::Bytes;
 use millrace_base::limits::{IDLE_MS, REMOVAL_STEP_BYTES};
 use millrace_engine::boot::EngineSettings;
 use millrace_engine::storage::write::wal_file::reserve_recovery_space;
@@ -12,9 +11,10 @@ use millrace_io::Env;
 use millrace_io::sim::{Fault, FaultRule, OpKind, Sim};
 use millrace_metadata::topic_config::TopicConfig;
 
+use crate::broker::disk::create_file;
 use crate::broker::harness::{
     LOG_DIR, SimClient, append, append_value, create_topic, delete_topic, read, read_all, settings,
-    start_with_settings, with_broker,
+    sleep, start_with_settings, with_broker,
 };
 
 const BACKUP: &str = "/data/backup";
@@ -38,10 +38,6 @@ async fn contents(env: &Env, dir: &str) -> BTreeMap<PathBuf, (usize, u32)> {
 pub fn contents_now(sim: &Sim, dir: &'static str) -> BTreeMap<PathBuf, (usize, u32)> {
     let env = sim.env(0);
     sim.run(async move { contents(&env, dir).await }).unwrap()
-}
-
-pub async fn sleep(client: &SimClient, ms: u64) {
-    client.env().sleep_until(client.env().now().plus_ms(ms)).await;
 }
 
 /// Appends through the write-ahead log and directly, rolls a segment, and lets the partition become idle.
@@ -130,13 +126,7 @@ fn broker_on_either_copy_leaves_the_other_one_unchanged() {
 #[test]
 fn linked_leftover_of_an_atomic_write_is_not_overwritten() {
     let sim = Sim::new(4);
-    let env = sim.env(0);
-    let setup = async move {
-        env.create_dir(Path::new(LOG_DIR)).await.unwrap();
-        let leftover = Path::new(LOG_DIR).join("meta.properties.tmp");
-        env.write_file_atomically(&leftover, Bytes::from("in use elsewhere")).await.unwrap();
-    };
-    sim.run(setup).unwrap();
+    create_file(&sim, Path::new(LOG_DIR).join("meta.properties.tmp"), "in use elsewhere");
     sim.link_tree(Path::new(LOG_DIR), Path::new(BACKUP));
     let backup = contents_now(&sim, BACKUP);
     with_broker(&sim, async |_| {});

@@ -17,7 +17,8 @@ use millrace_engine::boot::{
 use millrace_engine::partition::AppendError;
 use millrace_engine::rpc::ShardClient;
 use millrace_engine::shard::call::{
-    Acks, Append, AppendItem, AppendOrigin, Isolation, Read, ReadError, ReadItem, ReadPart, Reader,
+    Acks, Append, AppendItem, AppendOrigin, DeleteRecords, DeleteRecordsItem, Isolation, Read,
+    ReadError, ReadItem, ReadPart, Reader,
 };
 use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
 use millrace_formats::types::{ShardId, TopicPartition};
@@ -151,6 +152,11 @@ where
     started.unwrap_or_else(|error| panic!("the broker does not start: {error}"))
 }
 
+/// Starts a broker that must not start, and returns its error message.
+pub fn startup_error(sim: &Sim, settings: EngineSettings) -> String {
+    start_with_settings(sim, settings, |_| async {}).err().expect("the broker must not start")
+}
+
 /// The shards that have ended.
 #[derive(Default)]
 pub struct Ended(RefCell<Vec<ShardShutdown>>);
@@ -162,12 +168,22 @@ impl Ended {
     }
 }
 
-/// Shuts a broker with one log directory down, and writes the files of a clean shutdown if it was one.
-pub fn stop(sim: &Sim, signals: &BrokerSignals, ended: &Ended, shards: ShardId) {
+/// Cuts the power, or only kills the process.
+pub fn crash(sim: &Sim, is_power_cut: bool) {
+    if is_power_cut { sim.power_cut() } else { sim.kill() }
+}
+
+/// Starts the shutdown, and waits until all shards have ended.
+pub fn shut_down(sim: &Sim, signals: &BrokerSignals, ended: &Ended, shards: ShardId) {
     signals.shutdown.start();
     while ended.get() < shards {
         assert!(sim.run_steps(100) > 0, "the broker does not stop");
     }
+}
+
+/// Shuts a broker with one log directory down, and writes the files of a clean shutdown if it was one.
+pub fn stop(sim: &Sim, signals: &BrokerSignals, ended: &Ended, shards: ShardId) {
+    shut_down(sim, signals, ended, shards);
     let ended = ended.0.borrow();
     if ended.iter().all(|shard| shard.is_clean) {
         let (env, files) = (sim.env(0), clean_shutdown_files(&Vec::from_iter(&*ended), -1));
@@ -181,6 +197,10 @@ pub fn stop(sim: &Sim, signals: &BrokerSignals, ended: &Ended, shards: ShardId) 
     }
 }
 
+pub async fn sleep(client: &SimClient, ms: u64) {
+    client.env().sleep_until(client.env().now().plus_ms(ms)).await;
+}
+
 pub async fn call_controller<C: TypedCall<ControllerCall>>(
     client: &SimClient,
     call: C,
@@ -189,12 +209,12 @@ pub async fn call_controller<C: TypedCall<ControllerCall>>(
 }
 
 pub async fn create_topic(client: &SimClient, name: &str) {
-    let topic = NewTopic {
-        name: name.to_owned(),
-        partitions: 1,
-        replication_factor: 1,
-        ..NewTopic::default()
-    };
+    create_topic_with(client, name, 1).await;
+}
+
+pub async fn create_topic_with(client: &SimClient, name: &str, partitions: i32) {
+    let name = name.to_owned();
+    let topic = NewTopic { name, partitions, replication_factor: 1, ..NewTopic::default() };
     let call = CreateTopics { topics: vec![topic], validate_only: false };
     call_controller(client, call).await;
 }
@@ -202,6 +222,13 @@ pub async fn create_topic(client: &SimClient, name: &str) {
 pub async fn delete_topic(client: &SimClient, name: &str) {
     let topics = vec![TopicNameOrId { name: Some(name.to_owned()), topic_id: Default::default() }];
     call_controller(client, DeleteTopics { topics }).await;
+}
+
+pub async fn delete_records(client: &SimClient, topic: &str, before_offset: i64) {
+    let partition = partition(client, topic);
+    let item = DeleteRecordsItem { partition, before_offset, timeout_ms: 30_000 };
+    let results = client.call(client.owner(partition), DeleteRecords(vec![item])).await;
+    assert_eq!(results, [Ok(before_offset)]);
 }
 
 pub fn partition(client: &SimClient, topic: &str) -> TopicPartition {
@@ -242,6 +269,24 @@ pub async fn append_batch(
     reply.results.remove(0).map(|appended| appended.base_offset)
 }
 
+/// A consumer's read of one partition, without checks of epochs.
+pub fn read_call(
+    partition: TopicPartition,
+    offset: i64,
+    bytes_max: usize,
+    isolation: Isolation,
+) -> Read {
+    let item = ReadItem {
+        partition,
+        offset,
+        bytes_max,
+        leader_epoch: -1,
+        last_fetched_epoch: -1,
+        log_start_offset: -1,
+    };
+    Read { items: vec![item], bytes_max, needs_one: true, isolation, reader: Reader::default() }
+}
+
 /// Reads the batch that contains an offset, once its partition has opened.
 pub async fn read(client: &SimClient, topic: &str, offset: i64) -> Result<Bytes, ReadError> {
     let part = read_part(client, topic, offset).await;
@@ -273,28 +318,10 @@ pub async fn read_up_to(
     offset: i64,
     bytes_max: usize,
 ) -> Result<ReadPart, ReadError> {
-    let (leader_epoch, last_fetched_epoch) = (-1, -1);
-    let item = ReadItem {
-        partition,
-        offset,
-        bytes_max,
-        leader_epoch,
-        last_fetched_epoch,
-        log_start_offset: -1,
-    };
     loop {
-        let items = vec![item.clone()];
-        let read = Read {
-            items,
-            bytes_max,
-            needs_one: true,
-            isolation: Isolation::Uncommitted,
-            reader: Reader::default(),
-        };
+        let read = read_call(partition, offset, bytes_max, Isolation::Uncommitted);
         match client.call(client.owner(partition), read).await.remove(0) {
-            Err(ReadError::Opening) => {
-                client.env().sleep_until(client.env().now().plus_ms(1)).await;
-            }
+            Err(ReadError::Opening) => sleep(client, 1).await,
             result => return result,
         }
     }

@@ -8,21 +8,18 @@ use std::sync::Arc;
 use bytes::Bytes;
 use millrace_engine::boot::EngineSettings;
 use millrace_engine::partition::AppendError;
-use millrace_engine::shard::call::{
-    Acks, Append, AppendItem, AppendOrigin, DeleteRecords, DeleteRecordsItem, GetPartitionSizes,
-    PartitionSize, ReadError,
-};
+use millrace_engine::shard::call::{GetPartitionSizes, PartitionSize, ReadError};
 use millrace_engine::shard::log_dir_moves::{MoveError, MovePartition};
 use millrace_formats::record::batch::BatchHeader;
 use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
-use millrace_io::Env;
 use millrace_io::sim::{Fault, FaultRule, OpKind, Sim};
 use millrace_metadata::broker_config::{DynamicSettings, FixedBrokerConfig};
 use millrace_metadata::topic_config::TopicConfig;
 
+use crate::broker::disk::{remove_file, rename_durably};
 use crate::broker::harness::{
-    LOG_DIR, SimClient, create_topic, delete_topic, partition, read_part, settings,
-    start_with_settings,
+    LOG_DIR, SimClient, append_batch, crash, create_topic, delete_records, delete_topic, partition,
+    read_part, settings, sleep, start_with_settings,
 };
 
 const TOPIC: &str = "moving";
@@ -52,10 +49,6 @@ fn run_broker<T: 'static, F: Future<Output = T> + 'static>(
     started.unwrap_or_else(|error| panic!("the broker does not start: {error}")).0
 }
 
-async fn sleep(client: &SimClient, ms: u64) {
-    client.env().sleep_until(client.env().now().plus_ms(ms)).await;
-}
-
 fn log_dir(client: &SimClient) -> Option<usize> {
     let image = client.image();
     let assigned = image.topics.partition(partition(client, TOPIC)).expect("it exists");
@@ -83,12 +76,8 @@ async fn append_numbered(client: &SimClient, number: i64) {
     let began = client.env().now();
     loop {
         assert!(client.env().now().ms_since(began) < 60_000, "record {number} is not accepted");
-        let partition = partition(client, TOPIC);
-        let items = vec![AppendItem { partition, records: records.clone() }];
-        let origin = AppendOrigin::Client { zstd_allowed: true };
-        let append = Append { items, acks: Acks::All, timeout_ms: 30_000, origin };
-        match client.call(client.owner(partition), append).await.results.remove(0) {
-            Ok(appended) => return assert_eq!(appended.base_offset, number),
+        match append_batch(client, TOPIC, records.clone()).await {
+            Ok(offset) => return assert_eq!(offset, number),
             Err(AppendError::NotLeader) => sleep(client, 1).await,
             Err(error) => panic!("record {number}: {error}"),
         }
@@ -125,10 +114,7 @@ async fn prepare(client: &SimClient, acknowledged: &Cell<i64>, count: i64) {
     create_topic(client, TOPIC).await;
     assert_eq!(log_dir(client), Some(0));
     produce(client, acknowledged, || acknowledged.get() == count).await;
-    let partition = partition(client, TOPIC);
-    let item = DeleteRecordsItem { partition, before_offset: LOG_START, timeout_ms: 30_000 };
-    let deleted = client.call(client.owner(partition), DeleteRecords(vec![item])).await;
-    assert_eq!(deleted, [Ok(LOG_START)]);
+    delete_records(client, TOPIC, LOG_START).await;
 }
 
 async fn size(client: &SimClient) -> Option<PartitionSize> {
@@ -235,11 +221,7 @@ fn nothing_is_lost_if_the_power_fails_during_a_move() {
         }
         forks += 1;
         let fork = sim.fork(forks);
-        if forks.is_multiple_of(3) {
-            fork.kill()
-        } else {
-            fork.power_cut()
-        }
+        crash(&fork, !forks.is_multiple_of(3));
         let acknowledged = acknowledged.get();
         run_broker(&fork, SEGMENT_BYTES, async move |client: SimClient| {
             let end = read_numbered(&client).await;
@@ -352,13 +334,6 @@ fn records_that_cannot_be_read_from_the_copy_do_not_shorten_the_log() {
     });
 }
 
-async fn rename_durably(env: &Env, from: &str, to: &str) {
-    env.rename(Path::new(from), Path::new(to)).await.expect("it exists");
-    for path in [from, to] {
-        env.sync_dir(Path::new(path).parent().expect("a log directory")).await.expect("no fault");
-    }
-}
-
 #[test]
 fn complete_copy_is_used_if_the_previous_directory_is_partly_deleted() {
     let sim = Rc::new(Sim::new(32));
@@ -377,10 +352,7 @@ fn complete_copy_is_used_if_the_previous_directory_is_partly_deleted() {
     // Without the renaming, which never ends.
     let sim = sim.fork(34);
     sim.kill();
-    let env = sim.env(0);
-    let segment = format!("{LOG_DIR}/{TOPIC}-0/{:020}.log", 0);
-    sim.run(async move { env.remove_file(Path::new(&segment)).await.expect("it exists") })
-        .expect("it ends");
+    remove_file(&sim, format!("{LOG_DIR}/{TOPIC}-0/{:020}.log", 0));
     // The disk may still be full.
     sim.add_fault(FaultRule::Next(OpKind::Rename, format!("{LOG_DIR}/{TOPIC}-0"), Fault::NoSpace));
     run_broker(&sim, SEGMENT_BYTES, async move |client: SimClient| {
@@ -397,12 +369,8 @@ fn complete_copy_is_used_if_its_assignment_is_lost() {
         prepare(&client, &Cell::new(0), 12).await;
     });
     sim.kill();
-    let env = sim.env(0);
-    sim.run(async move {
-        let copy = format!("{}/{TOPIC}-0.{:032x}-future", LOG_DIRS[1], 5);
-        rename_durably(&env, &format!("{LOG_DIR}/{TOPIC}-0"), &copy).await;
-    })
-    .expect("it ends");
+    let copy = format!("{}/{TOPIC}-0.{:032x}-future", LOG_DIRS[1], 5);
+    rename_durably(&sim, format!("{LOG_DIR}/{TOPIC}-0"), copy);
     run_broker(&sim, SEGMENT_BYTES, async move |client: SimClient| {
         assert_eq!(read_numbered(&client).await, 12);
         assert_eq!(log_dir(&client), Some(1));

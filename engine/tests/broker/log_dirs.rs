@@ -1,9 +1,8 @@
 //! Brokers with several log directories. Each directory has its own shards and fails independently.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::rc::Rc;
 
-use bytes::Bytes;
 use millrace_engine::boot::EngineSettings;
 use millrace_engine::log::partition_metadata::PartitionMetadata;
 use millrace_engine::partition::AppendError;
@@ -11,9 +10,10 @@ use millrace_engine::shard::call::ReadError;
 use millrace_formats::types::{ShardId, Uuid};
 use millrace_io::sim::{Fault, FaultRule, Sim};
 
+use crate::broker::disk::{create_file, read_text, rename_durably};
 use crate::broker::harness::{
     LOG_DIR, SimClient, append, create_topic, delete_topic, partition, read, read_all, settings,
-    start_with_settings,
+    shut_down, sleep, start_with_settings, startup_error,
 };
 
 const SECOND_LOG_DIR: &str = "/second/millrace";
@@ -39,12 +39,6 @@ where
     F: Future<Output = T> + 'static,
 {
     crate::broker::harness::run_broker(sim, settings, work).0
-}
-
-/// Starts a broker that must not start, and returns its error message.
-fn startup_error(sim: &Sim, settings: EngineSettings) -> String {
-    let started = start_with_settings(sim, settings, |_| async {});
-    started.err().expect("the broker must not start")
 }
 
 fn second_log_dir_fault(fault: Fault) -> FaultRule {
@@ -74,37 +68,22 @@ async fn populate(client: &SimClient) -> i64 {
     append_records(client, "second").await
 }
 
+fn start_and_populate(sim: &Sim) -> i64 {
+    run_broker(sim, settings_with_two_log_dirs(2), async move |client: SimClient| {
+        populate(&client).await
+    })
+}
+
+fn start_and_read_second(sim: &Sim, count: i64) {
+    run_broker(sim, settings_with_two_log_dirs(2), async move |client: SimClient| {
+        read_all(&client, "second", count).await
+    });
+}
+
 /// Whether a directory exists.
 fn exists(sim: &Sim, path: &str) -> bool {
     let (env, path) = (sim.env(0), PathBuf::from(path));
     sim.run(async move { env.list_dir(&path).await.is_ok() }).unwrap()
-}
-
-fn rename(sim: &Sim, from: String, to: String) {
-    let env = sim.env(0);
-    sim.run(async move {
-        env.rename(Path::new(&from), Path::new(&to)).await.unwrap();
-        for path in [from, to] {
-            env.sync_dir(Path::new(&path).parent().unwrap()).await.unwrap();
-        }
-    })
-    .unwrap();
-}
-
-fn write_text(sim: &Sim, path: String, text: String) {
-    let env = sim.env(0);
-    sim.run(async move {
-        let path = Path::new(&path);
-        env.create_dir(path.parent().unwrap()).await.unwrap();
-        env.write_file_atomically(path, Bytes::from(text)).await.unwrap();
-    })
-    .unwrap();
-}
-
-fn read_text(sim: &Sim, path: &str) -> String {
-    let (env, path) = (sim.env(0), PathBuf::from(path));
-    sim.run(async move { String::from_utf8(env.read_file(&path, 1 << 20).await.unwrap()).unwrap() })
-        .unwrap()
 }
 
 #[test]
@@ -126,7 +105,7 @@ fn failed_log_dir_does_not_affect_the_other() {
                 append_records(&client, "first").await;
                 read_all(&client, "first", 2 * count).await;
                 // The controller learns of the failure, and creates partitions in the other directory only.
-                client.env().sleep_until(client.env().now().plus_ms(10)).await;
+                sleep(&client, 10).await;
                 for name in ["third", "fourth"] {
                     create_topic(&client, name).await;
                     assert_eq!(log_dir_of(&client, name), Some(0));
@@ -181,9 +160,7 @@ fn failure_of_the_metadata_log_dir_stops_all_appends() {
 #[test]
 fn log_dir_missing_at_start_keeps_its_partitions_for_later() {
     let sim = Sim::new(20);
-    let count = run_broker(&sim, settings_with_two_log_dirs(2), async move |client: SimClient| {
-        populate(&client).await
-    });
+    let count = start_and_populate(&sim);
     sim.kill();
     // Its partitions are offline if it is unreadable, known to have failed, or not configured.
     let absences: [fn() -> EngineSettings; 3] = [
@@ -209,10 +186,7 @@ fn log_dir_missing_at_start_keeps_its_partitions_for_later() {
                 read_all(&client, "first", count).await;
             })
             .expect("it starts");
-        stop.shutdown.start();
-        while ended.get() < absence().shards {
-            assert!(sim.run_steps(100) > 0, "the broker does not stop");
-        }
+        shut_down(&sim, &stop, &ended, absence().shards);
         sim.kill();
         sim.clear_faults();
         assert!(
@@ -264,12 +238,9 @@ fn partition_can_be_moved_between_log_dirs_while_the_broker_is_down() {
         [(40, "second", SECOND_LOG_DIR, LOG_DIR, 0), (41, "first", LOG_DIR, SECOND_LOG_DIR, 1)]
     {
         let sim = Sim::new(seed);
-        let count =
-            run_broker(&sim, settings_with_two_log_dirs(2), async move |client: SimClient| {
-                populate(&client).await
-            });
+        let count = start_and_populate(&sim);
         sim.power_cut();
-        rename(&sim, format!("{from}/{topic}-0"), format!("{to}/{topic}-0"));
+        rename_durably(&sim, format!("{from}/{topic}-0"), format!("{to}/{topic}-0"));
         for round in 1..3 {
             run_broker(&sim, settings_with_two_log_dirs(4), async move |client: SimClient| {
                 assert_eq!(log_dir_of(&client, topic), Some(index));
@@ -288,15 +259,13 @@ fn partition_can_be_moved_between_log_dirs_while_the_broker_is_down() {
 #[test]
 fn recorded_log_dir_is_used_if_a_partition_is_in_two() {
     let sim = Sim::new(50);
-    let count = run_broker(&sim, settings_with_two_log_dirs(2), async move |client: SimClient| {
-        populate(&client).await
-    });
+    let count = start_and_populate(&sim);
     sim.kill();
     let metadata = format!("{LOG_DIR}/second-0/partition.metadata");
-    let id = read_text(&sim, &format!("{SECOND_LOG_DIR}/second-0/partition.metadata"));
+    let id = read_text(&sim, format!("{SECOND_LOG_DIR}/second-0/partition.metadata"));
     // The second directory belongs to a deleted topic of the same name.
     for text in [id, PartitionMetadata::new(Uuid(77 << 64), 0).to_text()] {
-        write_text(&sim, metadata.clone(), text);
+        create_file(&sim, metadata.clone(), text);
         run_broker(&sim, settings_with_two_log_dirs(2), async move |client: SimClient| {
             assert_eq!(log_dir_of(&client, "second"), Some(1));
             read_all(&client, "second", count).await;
@@ -309,14 +278,12 @@ fn recorded_log_dir_is_used_if_a_partition_is_in_two() {
 #[test]
 fn broker_does_not_start_with_a_partition_in_two_unrecorded_log_dirs() {
     let sim = Sim::new(51);
-    run_broker(&sim, settings_with_two_log_dirs(2), async move |client: SimClient| {
-        populate(&client).await
-    });
+    start_and_populate(&sim);
     sim.kill();
-    let id = read_text(&sim, &format!("{SECOND_LOG_DIR}/second-0/partition.metadata"));
-    write_text(&sim, format!("{LOG_DIR}/second-0/partition.metadata"), id);
-    write_text(&sim, "/third/new/readme".to_owned(), String::new());
-    rename(&sim, format!("{SECOND_LOG_DIR}/second-0"), "/third/new/second-0".to_owned());
+    let id = read_text(&sim, format!("{SECOND_LOG_DIR}/second-0/partition.metadata"));
+    create_file(&sim, format!("{LOG_DIR}/second-0/partition.metadata"), id);
+    create_file(&sim, "/third/new/readme", String::new());
+    rename_durably(&sim, format!("{SECOND_LOG_DIR}/second-0"), "/third/new/second-0".to_owned());
     let log_dirs = [LOG_DIR, SECOND_LOG_DIR, "/third/new"];
     let error = startup_error(&sim, settings_with_log_dirs(3, &log_dirs));
     assert!(error.contains(&format!("{LOG_DIR}/second-0")), "{error}");
@@ -328,25 +295,19 @@ fn broker_does_not_start_with_a_partition_in_two_unrecorded_log_dirs() {
 #[test]
 fn incompletely_created_partition_directory_is_ignored() {
     let sim = Sim::new(55);
-    let count = run_broker(&sim, settings_with_two_log_dirs(2), async move |client: SimClient| {
-        populate(&client).await
-    });
+    let count = start_and_populate(&sim);
     sim.kill();
     let (here, there) = (format!("{LOG_DIR}/second-0"), format!("{SECOND_LOG_DIR}/second-0"));
-    let unfinished =
-        || write_text(&sim, format!("{here}/leader-epoch-checkpoint"), "0\n0\n".to_owned());
+    let unfinished = || create_file(&sim, format!("{here}/leader-epoch-checkpoint"), "0\n0\n");
     unfinished();
-    run_broker(&sim, settings_with_two_log_dirs(2), async move |client: SimClient| {
-        read_all(&client, "second", count).await
-    });
+    start_and_read_second(&sim, count);
     sim.kill();
     assert!(!exists(&sim, &here), "the directory is quarantined");
     // If both lack the metadata, the one in the partition's assigned log directory counts.
     unfinished();
-    rename(&sim, format!("{there}/partition.metadata"), format!("{there}/partition.metadata.tmp"));
-    run_broker(&sim, settings_with_two_log_dirs(2), async move |client: SimClient| {
-        read_all(&client, "second", count).await
-    });
+    let metadata = format!("{there}/partition.metadata");
+    rename_durably(&sim, metadata.clone(), format!("{metadata}.tmp"));
+    start_and_read_second(&sim, count);
     sim.kill();
     assert!(!exists(&sim, &here), "the directory is quarantined");
     // It does not replace a partition in an unreadable log directory.
@@ -359,9 +320,7 @@ fn incompletely_created_partition_directory_is_ignored() {
     });
     sim.kill();
     sim.clear_faults();
-    run_broker(&sim, settings_with_two_log_dirs(2), async move |client: SimClient| {
-        read_all(&client, "second", count).await
-    });
+    start_and_read_second(&sim, count);
 }
 
 #[test]
@@ -383,9 +342,7 @@ fn configured_cluster_id_is_given_to_new_log_dirs_and_required_of_used_ones() {
 #[test]
 fn broker_does_not_start_with_log_dirs_of_different_brokers() {
     let sim = Sim::new(60);
-    let count = run_broker(&sim, settings_with_two_log_dirs(2), async move |client: SimClient| {
-        populate(&client).await
-    });
+    let count = start_and_populate(&sim);
     sim.kill();
     let error = startup_error(&sim, settings_with_log_dirs(2, &[SECOND_LOG_DIR, LOG_DIR]));
     assert!(error.contains("the metadata log is in /data/millrace"), "{error}");
@@ -396,21 +353,19 @@ fn broker_does_not_start_with_log_dirs_of_different_brokers() {
     let error = startup_error(&sim, EngineSettings { node_id: 2, ..settings_with_two_log_dirs(2) });
     assert!(error.contains("node.id 1"), "{error}");
     sim.kill();
-    let meta = read_text(&sim, &format!("{SECOND_LOG_DIR}/meta.properties"));
-    write_text(&sim, "/third/copy/meta.properties".to_owned(), meta.clone());
+    let meta = read_text(&sim, format!("{SECOND_LOG_DIR}/meta.properties"));
+    create_file(&sim, "/third/copy/meta.properties", meta.clone());
     let error =
         startup_error(&sim, settings_with_log_dirs(3, &[LOG_DIR, SECOND_LOG_DIR, "/third/copy"]));
     assert!(error.contains("the same directory.id"), "{error}");
     sim.kill();
     let other = meta.replace("cluster.id=", "cluster.id=x");
-    write_text(&sim, "/third/copy/meta.properties".to_owned(), other);
+    create_file(&sim, "/third/copy/meta.properties", other);
     let error =
         startup_error(&sim, settings_with_log_dirs(3, &[LOG_DIR, SECOND_LOG_DIR, "/third/copy"]));
     assert!(error.contains("belongs to the cluster x"), "{error}");
     sim.kill();
-    run_broker(&sim, settings_with_two_log_dirs(2), async move |client: SimClient| {
-        read_all(&client, "second", count).await
-    });
+    start_and_read_second(&sim, count);
 }
 
 #[test]
@@ -435,7 +390,7 @@ fn full_log_dir_rejects_only_appends_to_its_own_partitions() {
         let began = client.env().now();
         while append(&client, "second", 100).await.is_err() {
             assert!(client.env().now().ms_since(began) < 5_000, "appends do not resume");
-            client.env().sleep_until(client.env().now().plus_ms(100)).await;
+            sleep(&client, 100).await;
         }
         read_all(&client, "first", 2 * count).await;
         read_all(&client, "second", count + more + 1).await;

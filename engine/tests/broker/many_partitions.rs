@@ -9,10 +9,9 @@ use millrace_engine::shard::call::{Acks, Append, AppendItem, AppendOrigin, Await
 use millrace_formats::record::builder::{BatchOptions, single_record};
 use millrace_formats::types::TopicPartition;
 use millrace_io::sim::{Fault, FaultRule, OpKind, Sim};
-use millrace_metadata::controller::call::{CreateTopics, NewTopic};
 
 use crate::broker::harness::{
-    LOG_DIR, SimClient, call_controller, partition, read_partition, run_broker, settings,
+    LOG_DIR, SimClient, create_topic_with, partition, read_partition, run_broker, settings,
     start_observed, stop,
 };
 
@@ -37,9 +36,7 @@ async fn create_and_open(client: SimClient) {
 }
 
 async fn create_with(client: SimClient, partitions: i32) {
-    let name = TOPIC.to_owned();
-    let topic = NewTopic { name, partitions, replication_factor: 1, ..NewTopic::default() };
-    call_controller(&client, CreateTopics { topics: vec![topic], validate_only: false }).await;
+    create_topic_with(&client, TOPIC, partitions).await;
     for shard in 0..client.shards() {
         assert!(client.call(shard, AwaitRecovery).await.is_complete);
     }

@@ -11,7 +11,9 @@ use millrace_engine::storage::write::wal_file::list_wal_files;
 use millrace_io::sim::{Fault, FaultRule, OpKind, Sim};
 use millrace_metadata::topic_config::TopicConfig;
 
-use crate::broker::harness::{LOG_DIR, append_value, create_topic, read, start_with_settings};
+use crate::broker::harness::{
+    LOG_DIR, append_value, create_topic, read, sleep, start_with_settings,
+};
 
 const RECORDS: i64 = 2_500;
 const RECORD_BYTES: usize = 15_000;
@@ -32,12 +34,12 @@ fn records_that_only_a_large_wal_has_are_recovered_with_little_memory() {
     let run = start_with_settings(&sim, settings(1, 256 << 20), |client| async move {
         create_topic(&client, "t").await;
         // Until the write-ahead log has a file, commits write to the segment, and would stall.
-        client.env().sleep_until(client.env().now().plus_ms(2_000)).await;
+        sleep(&client, 2_000).await;
         let stall = Fault::Stall(60_000_000_000);
         machine.add_fault(FaultRule::Next(OpKind::Allocate, "t-0/0".to_owned(), stall));
         for offset in 0..RECORDS {
             assert_eq!(append_value(&client, "t", &value(offset)).await, Ok(offset));
-            client.env().sleep_until(client.env().now().plus_ms(2)).await;
+            sleep(&client, 2).await;
         }
         let files = list_wal_files(client.env(), Path::new(LOG_DIR)).await.unwrap();
         assert!(files.len() >= 5, "{files:?}");

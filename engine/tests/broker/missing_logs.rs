@@ -1,6 +1,6 @@
 //! Directories and segments that disappear while the broker is stopped.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use bytes::Bytes;
 use millrace_engine::boot::EngineSettings;
@@ -9,16 +9,13 @@ use millrace_engine::partition::AppendError;
 use millrace_engine::shard::call::ReadError;
 use millrace_io::sim::{Fault, FaultRule, OpKind, Sim};
 
+use crate::broker::disk::{create_file, path};
 use crate::broker::harness::{
     LOG_DIR, SimClient, append, create_topic, delete_topic, read, read_all, run_broker, settings,
-    start_with_settings, stop,
+    sleep, startup_error, stop,
 };
 
 const RECORDS: i64 = 3;
-
-fn path(name: &str) -> PathBuf {
-    Path::new(LOG_DIR).join(name)
-}
 
 fn broker_settings(fsync: bool) -> EngineSettings {
     EngineSettings { fsync, ..settings(1) }
@@ -35,10 +32,6 @@ fn run<F: Future<Output = ()> + 'static>(
         stop(sim, &signals, &ended, 1);
     }
     sim.kill();
-}
-
-async fn sleep(client: &SimClient, ms: u64) {
-    client.env().sleep_until(client.env().now().plus_ms(ms)).await;
 }
 
 /// Writes records, and waits until they are in their segment.
@@ -207,8 +200,7 @@ fn a_single_node_does_not_start_without_its_metadata_log() {
         run(&sim, (true, is_clean), populate);
         let put_back = take_away(&sim, "__cluster_metadata-0", suffix);
         for _ in 0..2 {
-            let started = start_with_settings(&sim, broker_settings(true), |_| async {});
-            let error = started.err().expect("the broker must not start");
+            let error = startup_error(&sim, broker_settings(true));
             assert!(error.contains("__cluster_metadata-0") && error.contains("restore"), "{error}");
             sim.kill();
         }
@@ -222,12 +214,7 @@ fn a_single_node_does_not_start_without_its_metadata_log() {
 #[test]
 fn an_unrelated_folder_with_the_name_of_a_partition_does_not_prevent_the_first_start() {
     let sim = Sim::new(7);
-    let env = sim.env(0);
-    let create = async move {
-        env.create_dir(&path("backup-2024")).await.unwrap();
-        env.write_file_atomically(&path("backup-2024/app.log"), Bytes::from("x")).await.unwrap();
-    };
-    sim.run(create).unwrap();
+    create_file(&sim, path("backup-2024/app.log"), "x");
     run(&sim, (true, true), async |client: SimClient| {
         create_topic(&client, "orders").await;
         assert_eq!(append(&client, "orders", 10).await, Ok(0));

@@ -1,7 +1,6 @@
 //! Coordinators and retention on logs with messages of the formats v0 and v1.
 
 use std::io::Write;
-use std::path::Path;
 
 use flate2::write::GzEncoder;
 use millrace_coordinators::group::call::OffsetFetchCall;
@@ -12,8 +11,9 @@ use millrace_formats::types::{Offset, TimestampMs, TopicId};
 use millrace_io::sim::Sim;
 use millrace_metadata::topic_config::TopicConfig;
 
+use crate::broker::disk::{path, write_file};
 use crate::broker::harness::{
-    LOG_DIR, SimClient, create_topic, partition, read_part, run_broker, settings,
+    LOG_DIR, SimClient, create_topic, partition, read_part, run_broker, settings, sleep,
 };
 
 const OFFSETS: &str = "__consumer_offsets";
@@ -41,15 +41,12 @@ fn install(sim: &Sim, topic: &'static str, segments: Vec<(Offset, Vec<u8>)>) {
         partition(&client, topic).topic_id
     });
     sim.kill();
-    let (env, dir) = (sim.env(0), Path::new(LOG_DIR).join(format!("{topic}-0")));
+    let dir = path(&format!("{topic}-0"));
     let metadata = PartitionMetadata::new(topic_id, 0).to_text().into_bytes();
     let files = segments.into_iter().map(|(base, bytes)| (format!("{base:020}.log"), bytes));
-    let write = async move {
-        for (name, bytes) in files.chain([(PARTITION_METADATA.to_owned(), metadata)]) {
-            env.write_file_atomically(&dir.join(name), bytes.into()).await.unwrap();
-        }
-    };
-    sim.run(write).unwrap();
+    for (name, bytes) in files.chain([(PARTITION_METADATA.to_owned(), metadata)]) {
+        write_file(sim, dir.join(name), bytes);
+    }
 }
 
 #[test]
@@ -101,7 +98,7 @@ fn old_messages_expire_by_their_timestamp_or_else_by_the_age_of_their_file() {
     let settings = EngineSettings { broker_config, retention_check_ms: 1_000, ..settings(1) };
     run_broker(&sim, settings, async |client: SimClient| {
         for log_start_offset in [1, 2] {
-            client.env().sleep_until(client.env().now().plus_ms(40_000)).await;
+            sleep(&client, 40_000).await;
             let part = read_part(&client, "orders", 2).await.unwrap();
             assert_eq!(part.log_start_offset, log_start_offset);
         }

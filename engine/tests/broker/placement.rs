@@ -7,18 +7,16 @@ use std::rc::Rc;
 use millrace_base::limits::WAL_FILE_BYTES;
 use millrace_engine::boot::EngineSettings;
 use millrace_engine::log::offset_checkpoint::LogOffsets;
-use millrace_engine::shard::call::{DeleteRecords, DeleteRecordsItem, ReadError};
+use millrace_engine::shard::call::ReadError;
 use millrace_engine::shard::event::CheckpointFile;
 use millrace_engine::storage::write::checkpoint_files::{offsets_file_name, read_offsets};
 use millrace_engine::storage::write::wal_file::list_wal_files;
 use millrace_formats::types::{ShardId, TopicPartition};
 use millrace_io::sim::{Fault, FaultRule, OpKind, Sim};
-use millrace_metadata::controller::call::{CreateTopics, NewTopic};
 
-use crate::broker::hard_links::sleep;
 use crate::broker::harness::{
-    LOG_DIR, SimClient, append, call_controller, create_topic, partition, read, read_all,
-    read_partition, run_broker, settings, start_observed,
+    LOG_DIR, SimClient, append, create_topic, create_topic_with, delete_records, partition, read,
+    read_all, read_partition, run_broker, settings, sleep, start_observed,
 };
 
 const TOPICS: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
@@ -30,10 +28,8 @@ fn topic_is_even_over_log_directories_and_their_shards() {
         let log_dirs = (0..dirs).map(|dir| PathBuf::from(format!("/disk{dir}/data"))).collect();
         let settings = EngineSettings { log_dirs, ..settings(shards) };
         run_broker(&Sim::new(1), settings, move |client| async move {
-            let (name, partitions) = ("t".to_owned(), i32::from(shards));
-            let topic = NewTopic { name, partitions, replication_factor: 1, ..NewTopic::default() };
-            call_controller(&client, CreateTopics { topics: vec![topic], validate_only: false })
-                .await;
+            let partitions = i32::from(shards);
+            create_topic_with(&client, "t", partitions).await;
             let mut owners = BTreeSet::new();
             for index in 0..partitions {
                 let at = TopicPartition { partition: index, ..partition(&client, "t") };
@@ -66,9 +62,7 @@ async fn populate(client: &SimClient, topic: &str) {
     for _ in 0..2 {
         append(client, topic, 100).await.unwrap();
     }
-    let partition = partition(client, topic);
-    let item = DeleteRecordsItem { partition, before_offset: 1, timeout_ms: 30_000 };
-    assert_eq!(client.call(client.owner(partition), DeleteRecords(vec![item])).await, [Ok(1)]);
+    delete_records(client, topic, 1).await;
 }
 
 fn checkpoints(sim: &Sim) -> [LogOffsets; 2] {

@@ -9,8 +9,7 @@ use millrace_engine::storage::limits::READ_CACHE_WRITTEN_DIVISOR;
 use millrace_io::sim::{Fault, FaultRule, Sim};
 use millrace_metadata::topic_config::TopicConfig;
 
-use crate::broker::hard_links::sleep;
-use crate::broker::harness::{LOG_DIR, append_value, create_topic, read, run_broker};
+use crate::broker::harness::{LOG_DIR, append_value, create_topic, read, run_broker, sleep};
 
 const BLOCK: usize = CACHED_WRITE_BYTES.usual as usize;
 const RECORD_BYTES: usize = BLOCK / 128;

@@ -23,7 +23,10 @@ use millrace_metadata::broker_config::{
 use millrace_metadata::configs::ResourceKind;
 use millrace_metadata::topic_config::TopicConfig;
 
-use crate::broker::harness::{SimClient, read_partition, start_observed, start_with_settings};
+use crate::broker::disk::{create_file, read_file};
+use crate::broker::harness::{
+    SimClient, crash, read_partition, sleep, start_observed, start_with_settings, startup_error,
+};
 
 const FIRST_RELEASE: &str = "426322f";
 const RECOVERY_CHANGES_PER_CRASH: u32 = 32;
@@ -73,20 +76,6 @@ impl DynamicBrokerConfig for WithAuthorizer {
     }
 }
 
-fn write_file(sim: &Sim, path: PathBuf, bytes: Vec<u8>) {
-    let env = sim.env(0);
-    let write = async move {
-        env.create_dir(path.parent().unwrap()).await.unwrap();
-        env.write_file_atomically(&path, bytes.into()).await.unwrap();
-    };
-    sim.run(write).unwrap();
-}
-
-fn read_file(sim: &Sim, path: PathBuf) -> Vec<u8> {
-    let env = sim.env(0);
-    sim.run(async move { env.read_file(&path, usize::MAX).await.unwrap() }).unwrap()
-}
-
 /// The files below a directory.
 fn files(sim: &Sim, dir: &str) -> Vec<PathBuf> {
     let (env, mut dirs) = (sim.env(0), vec![PathBuf::from(dir)]);
@@ -116,7 +105,7 @@ fn unpack(release: &str, state: &str) -> (Sim, BTreeSet<String>) {
     let tar = Command::new("tar").arg("-xvf").arg(archive).current_dir(&unpacked).output().unwrap();
     assert!(tar.status.success(), "{tar:?}");
     for name in String::from_utf8(tar.stdout).unwrap().lines().filter(|name| !name.ends_with('/')) {
-        write_file(&sim, Path::new(DATA).join(name), fs::read(unpacked.join(name)).unwrap());
+        create_file(&sim, Path::new(DATA).join(name), fs::read(unpacked.join(name)).unwrap());
     }
     fs::remove_dir_all(unpacked).unwrap();
     let served = fs::read_to_string(releases().join(release).join("served.txt")).unwrap();
@@ -183,7 +172,7 @@ fn unpack_trimmed(state: &str) -> (Sim, BTreeSet<String>) {
         while bytes.len() > BLOCK_BYTES && bytes.ends_with(&[0; 2 * BLOCK_BYTES]) {
             bytes.truncate(bytes.len() - BLOCK_BYTES);
         }
-        write_file(&sim, path, bytes);
+        create_file(&sim, path, bytes);
     }
     (sim, served)
 }
@@ -194,7 +183,7 @@ fn survives_a_crash_at_every_disk_operation(state: &str) {
     let (sim, served) = unpack_trimmed(state);
     let (mut disks, mut partly_migrated) = (BTreeSet::new(), 0);
     let (mut version, mut recovery_changes) = (sim.disk_version(), 0);
-    let crash = || {
+    let crash_copies = || {
         if std::mem::replace(&mut version, sim.disk_version()) == version {
             return;
         }
@@ -205,11 +194,7 @@ fn survives_a_crash_at_every_disk_operation(state: &str) {
         // The process is killed, or the power fails, with two choices of what survives.
         for seed in (0..3).filter(|_| recovery_changes % RECOVERY_CHANGES_PER_CRASH == 0) {
             let crashed = sim.fork(version << 2 | u64::from(seed));
-            if seed == 0 {
-                crashed.kill()
-            } else {
-                crashed.power_cut()
-            }
+            crash(&crashed, seed != 0);
             if !disks.insert(crashed.disk_fingerprint()) {
                 continue;
             }
@@ -225,9 +210,9 @@ fn survives_a_crash_at_every_disk_operation(state: &str) {
     };
     let work = |client: SimClient| async move {
         describe(client.clone()).await;
-        client.env().sleep_until(client.env().now().plus_ms(20)).await;
+        sleep(&client, 20).await;
     };
-    start_observed(&sim, settings(2), None, work, (1, crash)).unwrap();
+    start_observed(&sim, settings(2), None, work, (1, crash_copies)).unwrap();
     assert!(partly_migrated >= 10, "only {partly_migrated} of {} disks", disks.len());
 }
 
@@ -308,10 +293,10 @@ fn directory_that_went_back_to_the_first_release_is_migrated() {
     let (sim, served) = unpack(FIRST_RELEASE, "killed");
     for path in files(&sim, DATA).into_iter().filter(|path| path.ends_with("partition.metadata")) {
         let text = [read_file(&sim, path.clone()), b"\nmillrace.generation: 77".into()].concat();
-        write_file(&sim, path, text);
+        create_file(&sim, path, text);
     }
     let outdated = Path::new(LOG_DIRS[0]).join("millrace-wal-0-0");
-    write_file(&sim, outdated.clone(), b"outdated".into());
+    create_file(&sim, outdated.clone(), "outdated");
     assert_serves(&sim, 2, &served, "with generations");
     assert_eq!(read_file(&sim, outdated.with_extension("stray")), b"outdated");
 }
@@ -339,9 +324,9 @@ fn any_file_of_a_newer_release_prevents_the_start_and_nothing_changes() {
         ("missing-partitions", &text, "a newer release"),
     ] {
         let (sim, path) = (original.fork(1), format!("{}/millrace-{name}", LOG_DIRS[1]));
-        write_file(&sim, path.clone().into(), content.into());
+        create_file(&sim, &path, content.to_vec());
         let before = sim.disk_fingerprint();
-        let error = start_with_settings(&sim, settings(2), async |_| {}).err().unwrap();
+        let error = startup_error(&sim, settings(2));
         assert!(error.starts_with(&path) && error.contains(message), "{error}");
         sim.kill();
         assert_eq!(sim.disk_fingerprint(), before, "{name}");

@@ -17,8 +17,8 @@ use millrace_engine::boot::BrokerSignals;
 use millrace_engine::driver::Driver;
 use millrace_engine::shard::call::{
     Acks, AllowWalGrowth, Append, AppendItem, AppendOrigin, ApplyMetadata, AwaitFollowed,
-    AwaitRecovery, Call, EpochEnd, Fetched, GetReplicaPositions, Isolation, Read, ReadError,
-    ReadItem, Reader, ReplicaPosition, Replicate, ReplicateItem, ReplicationError,
+    AwaitRecovery, Call, EpochEnd, Fetched, GetReplicaPositions, Isolation, ReadError,
+    ReplicaPosition, Replicate, ReplicateItem, ReplicationError,
 };
 use millrace_engine::shard::event::CheckpointFile;
 use millrace_engine::shard::inventory::ListPartitions;
@@ -42,7 +42,8 @@ use millrace_metadata::image_builder::ImageBuilder;
 use millrace_metadata::record;
 use millrace_metadata::topic_config::TopicConfig;
 
-use crate::broker::harness::SimClient;
+use crate::broker::disk::read_file;
+use crate::broker::harness::{SimClient, crash, read_call};
 
 const DIR: &str = "/d";
 const PARTITION: TopicPartition = TopicPartition { topic_id: Uuid(0x1234_5678), partition: 0 };
@@ -192,11 +193,7 @@ impl Node {
     fn crash(self, cuts_power: bool, leadership: Leadership) -> Self {
         let Self { id, sim, client, .. } = self;
         drop(client);
-        if cuts_power {
-            sim.power_cut()
-        } else {
-            sim.kill()
-        };
+        crash(&sim, cuts_power);
         Self::start(id, sim, leadership)
     }
 
@@ -233,21 +230,9 @@ impl Node {
     }
 
     fn fetch(&self, position: ReplicaPosition, bytes_max: usize) -> Fetched {
-        let item = ReadItem {
-            partition: PARTITION,
-            offset: position.offset,
-            bytes_max,
-            leader_epoch: position.leader_epoch,
-            last_fetched_epoch: position.last_epoch,
-            log_start_offset: -1,
-        };
-        let read = Read {
-            items: vec![item],
-            bytes_max,
-            needs_one: true,
-            isolation: Isolation::Uncommitted,
-            reader: Reader::default(),
-        };
+        let mut read = read_call(PARTITION, position.offset, bytes_max, Isolation::Uncommitted);
+        read.items[0].leader_epoch = position.leader_epoch;
+        read.items[0].last_fetched_epoch = position.last_epoch;
         match self.call(read).remove(0) {
             Ok(part) if let Some(end) = part.diverging => Fetched::Diverging(end),
             Ok(part) => Fetched::Records {
@@ -445,8 +430,7 @@ fn leader_epochs_are_written_when_a_full_disk_has_space_again() {
     node.apply(Leadership { leader: 1, epoch: 6 });
     node.sim.run_until(node.sim.now().plus_ms(10_000));
     assert_eq!(node.sim.triggered_faults().len(), 3);
-    let (env, path) = (node.sim.env(0), Path::new(DIR).join("orders-0/leader-epoch-checkpoint"));
-    let text = node.sim.run(async move { env.read_file(&path, 100).await }).unwrap().unwrap();
+    let text = read_file(&node.sim, Path::new(DIR).join("orders-0/leader-epoch-checkpoint"));
     assert_eq!(text, b"0\n1\n6 0\n");
 }
 
@@ -568,22 +552,7 @@ fn a_disk_that_cannot_read_is_taken_offline_if_others_have_its_partitions() {
         node.apply_image(image_in_sync(Leadership { epoch: 1, ..leadership }, in_sync));
         node.sim.add_fault(FaultRule::Next(OpKind::Read, ".log".to_owned(), Fault::Io));
         let read = || {
-            let item = ReadItem {
-                partition: PARTITION,
-                offset: 0,
-                bytes_max: 1,
-                leader_epoch: -1,
-                last_fetched_epoch: -1,
-                log_start_offset: -1,
-            };
-            let isolation = Isolation::LogEnd;
-            let read = Read {
-                items: vec![item],
-                bytes_max: 1,
-                needs_one: true,
-                isolation,
-                reader: Reader::default(),
-            };
+            let read = read_call(PARTITION, 0, 1, Isolation::LogEnd);
             node.call(read).remove(0).map(|part| part.bytes > 0)
         };
         assert_eq!(read(), Err(ReadError::Storage));

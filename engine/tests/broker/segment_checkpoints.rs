@@ -1,10 +1,10 @@
 //! Segment checkpoints: after a crash, recovery reads only the log after them, unless they do not match it.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use millrace_engine::log::clean_shutdown::CLEAN_SHUTDOWN;
 use millrace_engine::partition::segment_checkpoint::{self, SegmentCheckpoint};
-use millrace_engine::shard::call::{GetStats, ReadError};
+use millrace_engine::shard::call::ReadError;
 use millrace_engine::storage::recovery::segment_checkpoints::is_segment_checkpoints_file_name;
 use millrace_engine::storage::recovery::segment_checkpoints::read_segment_checkpoints;
 use millrace_formats::types::TopicPartition;
@@ -12,24 +12,19 @@ use millrace_io::Env;
 use millrace_io::join_all::join_all;
 use millrace_io::sim::Sim;
 
-use crate::broker::checkpoints::{flip_bit, read_file};
+use crate::broker::checkpoints::{flip_bit, log_path, stats};
+use crate::broker::disk::{path, write_file};
 use crate::broker::harness::{
-    LOG_DIR, SimClient, append, append_value, create_topic, partition, read, start, with_broker,
+    LOG_DIR, SimClient, append, append_value, crash, create_topic, partition, read, shut_down,
+    sleep, start, with_broker,
 };
+use crate::jobs::test_shard::file_bytes;
 
 const RECORDS: i64 = 60;
 const RECORDS_AFTER_CHECKPOINT: i64 = 7;
 const RECORD_BYTES: usize = 20_000;
 const LARGE_RECORDS: usize = 4;
 const LARGE_BYTES: usize = 400_000;
-
-fn log_path() -> PathBuf {
-    Path::new(LOG_DIR).join("orders-0").join("00000000000000000000.log")
-}
-
-async fn sleep_ms(client: &SimClient, ms: u64) {
-    client.env().sleep_until(client.env().now().plus_ms(ms)).await;
-}
 
 /// Appends records, waits for a segment checkpoint, and appends some more. Returns the checkpoint's position.
 async fn write_records(client: &SimClient) -> u64 {
@@ -38,7 +33,7 @@ async fn write_records(client: &SimClient) -> u64 {
         assert_eq!(append(client, "orders", RECORD_BYTES).await, Ok(offset));
     }
     // The records are flushed to the segment, and the checkpoint interval passes.
-    sleep_ms(client, 90_000).await;
+    sleep(client, 90_000).await;
     let checkpoints = read_all_segment_checkpoints(client.env()).await;
     let orders = partition(client, "orders");
     let (_, checkpoint) =
@@ -60,11 +55,6 @@ async fn read_all_segment_checkpoints(env: &Env) -> Vec<(TopicPartition, Segment
     all
 }
 
-async fn corrupt_ranges(client: &SimClient) -> u64 {
-    let owner = client.owner(partition(client, "orders"));
-    client.call(owner, GetStats).await.corrupt_ranges
-}
-
 /// Checks that all records except the corrupt one are readable.
 async fn check_readable_except(client: &SimClient, corrupt: Option<i64>, end: i64) {
     for offset in 0..end {
@@ -80,10 +70,6 @@ async fn check_readable_except(client: &SimClient, corrupt: Option<i64>, end: i6
     }
 }
 
-fn crash(sim: &Sim, is_power_cut: bool) {
-    if is_power_cut { sim.power_cut() } else { sim.kill() }
-}
-
 #[test]
 fn recovery_reads_only_the_log_after_the_checkpoint() {
     for seed in 80..84 {
@@ -96,16 +82,16 @@ fn recovery_reads_only_the_log_after_the_checkpoint() {
         let at = position / RECORDS as u64 * corrupt as u64 + 5_000;
         let before = sim.run(async move {
             flip_bit(&env, &log_path(), at).await;
-            read_file(&env, &log_path()).await
+            file_bytes(&env, &log_path()).await
         });
         let before = before.unwrap();
         let after = with_broker(&sim, move |client| async move {
             assert_eq!(append(&client, "orders", 10).await, Ok(RECORDS + RECORDS_AFTER_CHECKPOINT));
-            assert_eq!(corrupt_ranges(&client).await, 0, "the start of the segment was read");
+            assert_eq!(stats(&client).await.corrupt_ranges, 0, "the start of the segment was read");
             check_readable_except(&client, Some(corrupt), RECORDS + RECORDS_AFTER_CHECKPOINT + 1)
                 .await;
-            assert_eq!(corrupt_ranges(&client).await, 1, "the read found the corrupt record");
-            read_file(client.env(), &log_path()).await
+            assert_eq!(stats(&client).await.corrupt_ranges, 1, "the read found the corrupt record");
+            file_bytes(client.env(), &log_path()).await
         });
         assert!(after.starts_with(&before[..position as usize]), "the segment was truncated");
         // Recover from the same checkpoint again.
@@ -115,7 +101,7 @@ fn recovery_reads_only_the_log_after_the_checkpoint() {
                 append(&client, "orders", 10).await,
                 Ok(RECORDS + RECORDS_AFTER_CHECKPOINT + 1)
             );
-            assert_eq!(corrupt_ranges(&client).await, 0);
+            assert_eq!(stats(&client).await.corrupt_ranges, 0);
             check_readable_except(&client, Some(corrupt), RECORDS + RECORDS_AFTER_CHECKPOINT + 2)
                 .await;
         });
@@ -156,7 +142,7 @@ fn mismatched_checkpoint_is_removed_and_the_whole_log_is_read() {
             "{checkpoints:?}"
         );
         // Recovery has read the whole log, and repaired the corrupt record from the WAL.
-        assert_eq!(corrupt_ranges(&client).await, 0);
+        assert_eq!(stats(&client).await.corrupt_ranges, 0);
         check_readable_except(&client, None, RECORDS + RECORDS_AFTER_CHECKPOINT + 1).await;
     });
 }
@@ -169,16 +155,8 @@ fn checkpoints_are_removed_after_a_clean_stop() {
         write_records(&client).await;
         assert!(!read_all_segment_checkpoints(client.env()).await.is_empty());
     });
-    stop.shutdown.start();
-    while ended.get() < 2 {
-        assert!(sim.run_steps(100) > 0, "the broker does not end");
-    }
-    let env = sim.env(0);
-    let marked = sim.run(async move {
-        let marker = Path::new(LOG_DIR).join(CLEAN_SHUTDOWN);
-        env.write_file_atomically(&marker, "{\"version\":0,\"brokerEpoch\":-1}".into()).await
-    });
-    marked.unwrap().unwrap();
+    shut_down(&sim, &stop, &ended, 2);
+    write_file(&sim, path(CLEAN_SHUTDOWN), "{\"version\":0,\"brokerEpoch\":-1}");
     with_broker(&sim, move |client| async move {
         assert_eq!(read_all_segment_checkpoints(client.env()).await, []);
         assert_eq!(append(&client, "orders", 10).await, Ok(RECORDS + RECORDS_AFTER_CHECKPOINT));
@@ -192,7 +170,7 @@ fn recovered_log_gets_a_new_checkpoint_without_appends() {
     crash(&sim, false);
     with_broker(&sim, |client| async move {
         // Nothing is appended while the checkpoint interval passes.
-        sleep_ms(&client, 90_000).await;
+        sleep(&client, 90_000).await;
         let checkpoints = read_all_segment_checkpoints(client.env()).await;
         let orders = partition(&client, "orders");
         let (_, checkpoint) = checkpoints.iter().find(|(id, _)| *id == orders).expect("it has one");
@@ -208,19 +186,16 @@ async fn append_large_records(client: &SimClient, value: u8) -> usize {
     let appended =
         join_all((0..LARGE_RECORDS).map(|_| append_value(client, "orders", &value))).await;
     assert!(appended.iter().all(Result::is_ok), "{appended:?}");
-    let file_bytes = read_file(client.env(), &log_path()).await.len();
-    assert!(
-        file_bytes > (LARGE_RECORDS + 1) * LARGE_BYTES,
-        "no reserved space in {file_bytes} bytes"
-    );
+    let length = file_bytes(client.env(), &log_path()).await.len();
+    assert!(length > (LARGE_RECORDS + 1) * LARGE_BYTES, "no reserved space in {length} bytes");
     // Keeps the simulated clock from jumping ahead: an idle partition would release the space.
     let clock = client.clone();
     client.env().spawn(async move {
         loop {
-            sleep_ms(&clock, 1).await;
+            sleep(&clock, 1).await;
         }
     });
-    file_bytes
+    length
 }
 
 /// Truncating the file at the start would only mean reserving the space again.
@@ -231,10 +206,10 @@ fn reserved_space_is_kept_after_a_crash() {
     crash(&sim, false);
     with_broker(&sim, move |client| async move {
         assert_eq!(append(&client, "orders", 10).await, Ok(LARGE_RECORDS as i64));
-        assert_eq!(read_file(client.env(), &log_path()).await.len(), before);
+        assert_eq!(file_bytes(client.env(), &log_path()).await.len(), before);
         // The idle partition releases it.
-        sleep_ms(&client, 90_000).await;
-        assert!(read_file(client.env(), &log_path()).await.len() < before);
+        sleep(&client, 90_000).await;
+        assert!(file_bytes(client.env(), &log_path()).await.len() < before);
     });
 }
 

@@ -7,10 +7,9 @@ use millrace_metadata::controller::internal_topics::{InternalTopicConfig, share_
 use millrace_metadata::controller::topic_name::SHARE_GROUP_STATE;
 use millrace_metadata::topic_config::TopicConfig;
 
-use crate::broker::hard_links::sleep;
 use crate::broker::harness::{
     LOG_DIR, SimClient, append, call_controller, partition, read, read_up_to, run_broker, settings,
-    stop,
+    sleep, stop,
 };
 
 const TOPICS: [&str; 2] = [SHARE_GROUP_STATE, "ordinary"];

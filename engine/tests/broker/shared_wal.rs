@@ -1,6 +1,5 @@
 //! The write-ahead log that the shards of a log directory share: `millrace.wal.sharing`.
 
-use std::path::Path;
 use std::rc::Rc;
 
 use millrace_base::limits::WAL_FILE_BYTES;
@@ -14,9 +13,10 @@ use millrace_formats::types::ShardId;
 use millrace_io::join_all::join_all;
 use millrace_io::sim::{Fault, FaultRule, OpKind, Sim};
 
-use crate::broker::hard_links::sleep;
+use crate::broker::disk::{path, write_file};
 use crate::broker::harness::{
-    LOG_DIR, SimClient, append, create_topic, partition, read, read_all, run_broker, settings, stop,
+    LOG_DIR, SimClient, append, create_topic, partition, read, read_all, run_broker, settings,
+    sleep, stop,
 };
 
 const SHARDS: ShardId = 3;
@@ -263,15 +263,10 @@ fn guests_give_up_the_files_that_their_host_may_have() {
     stop(&sim, &signals, &ended, 2);
     sim.kill();
     // As if the shard had filled a log of its own.
-    let env = sim.env(0);
-    let add_files = async move {
-        for file in 0..FILES {
-            let path = Path::new(LOG_DIR).join(wal_file_name(1, file));
-            let zeros = vec![0; WAL_FILE_BYTES.get() as usize];
-            env.write_file_atomically(&path, zeros.into()).await.unwrap();
-        }
-    };
-    sim.run(add_files).unwrap();
+    for file in 0..FILES {
+        let zeros = vec![0_u8; WAL_FILE_BYTES.get() as usize];
+        write_file(&sim, path(&wal_file_name(1, file)), zeros);
+    }
     for (shares_wal, expected) in [(Some(false), 4), (None, 2)] {
         let (files, signals, ended) =
             run_broker(&sim, EngineSettings { shares_wal, ..settings() }, count_files);

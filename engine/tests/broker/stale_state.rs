@@ -1,6 +1,6 @@
 //! What the write-ahead log and other files say of a log must not outlive the records that it describes.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use millrace_base::limits::WAL_FILE_BYTES;
 use millrace_engine::boot::{EngineSettings, METADATA_DIR};
@@ -12,19 +12,16 @@ use millrace_engine::storage::write::checkpoint_files::{format_checkpoint, offse
 use millrace_formats::types::{LogId, TopicPartition};
 use millrace_io::sim::Sim;
 
-use crate::broker::hard_links::{contents_now, sleep};
+use crate::broker::disk::{path, read_file, write_file};
+use crate::broker::hard_links::contents_now;
 use crate::broker::harness::{
-    LOG_DIR, SimClient, append, create_topic, partition, read, run_broker, settings,
+    LOG_DIR, SimClient, append, create_topic, partition, read, run_broker, settings, sleep,
     start_with_settings, stop,
 };
 
 const SEGMENT: &str = "t-0/00000000000000000000.log";
 /// Too large for the write-ahead log.
 const LARGE_BYTES: usize = 200_000;
-
-fn path(name: &str) -> PathBuf {
-    Path::new(LOG_DIR).join(name)
-}
 
 /// Runs a broker until `work` is done, and kills it.
 fn run<T: 'static, F: Future<Output = T> + 'static>(
@@ -39,16 +36,6 @@ fn run<T: 'static, F: Future<Output = T> + 'static>(
 
 fn next_offset(sim: &Sim, fsync: bool) -> i64 {
     run(sim, fsync, async |client: SimClient| append(&client, "t", 10).await.unwrap())
-}
-
-fn read_file(sim: &Sim, path: PathBuf) -> Vec<u8> {
-    let env = sim.env(0);
-    sim.run(async move { env.read_file(&path, usize::MAX).await }).unwrap().unwrap()
-}
-
-fn write_file(sim: &Sim, path: PathBuf, bytes: Vec<u8>) {
-    let env = sim.env(0);
-    sim.run(async move { env.write_file_atomically(&path, bytes.into()).await }).unwrap().unwrap();
 }
 
 fn rename(sim: &Sim, from: PathBuf, to: PathBuf) {
@@ -212,7 +199,7 @@ fn log_of_a_crashed_kafka_ends_at_its_hole() {
     sim.kill();
     remove_files(&sim, "millrace-");
     remove_files(&sim, "cleanshutdown");
-    write_file(&sim, path(RECOVERY_POINTS), b"0\n1\nt 0 1\n".to_vec());
+    write_file(&sim, path(RECOVERY_POINTS), "0\n1\nt 0 1\n");
     let mut log = read_file(&sim, path(SEGMENT));
     log[4096..8192].fill(0);
     write_file(&sim, path(SEGMENT), log);
@@ -232,7 +219,7 @@ fn high_watermark_or_cleaned_offset_beyond_the_lost_end_becomes_void() {
         };
         let before = log();
         let text = format_checkpoint(&[(before, 3)].into());
-        write_file(&sim, path(&offsets_file_name(file, 0)), text.into());
+        write_file(&sim, path(&offsets_file_name(file, 0)), text);
         assert_eq!(next_offset(&sim, false), 1);
         assert_ne!(log(), before, "{file:?}");
     }

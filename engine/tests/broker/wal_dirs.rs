@@ -9,10 +9,11 @@ use millrace_engine::log::meta_properties::MetaProperties;
 use millrace_engine::partition::AppendError;
 use millrace_io::sim::{Fault, FaultRule, OpKind, Sim};
 
-use crate::broker::hard_links::{contents_now, sleep};
+use crate::broker::disk::{path, read_text, write_file};
+use crate::broker::hard_links::contents_now;
 use crate::broker::harness::{
-    LOG_DIR, append, create_topic, read_all, run_broker, settings, start_observed,
-    start_with_settings, stop,
+    LOG_DIR, append, create_topic, read_all, run_broker, settings, sleep, start_observed,
+    start_with_settings, startup_error, stop,
 };
 
 const WAL: &str = "/wal/a";
@@ -74,7 +75,7 @@ fn serve(sim: &Sim, settings: EngineSettings, records: i64, end: End) {
 #[track_caller]
 fn expect_refusal(sim: &Sim, settings: EngineSettings, words: &str) {
     let before = contents_now(sim, "/");
-    let error = start_with_settings(sim, settings, |_| async {}).err().expect("it is refused");
+    let error = startup_error(sim, settings);
     assert!(error.contains(words), "{error}");
     sim.kill();
     assert!(contents_now(sim, "/") == before, "files have changed");
@@ -85,9 +86,7 @@ fn has_wal_files(sim: &Sim, dir: &'static str) -> bool {
 }
 
 fn meta_text(sim: &Sim) -> String {
-    let (env, path) = (sim.env(0), Path::new(LOG_DIR).join("meta.properties"));
-    let bytes = sim.run(async move { env.read_file(&path, usize::MAX).await }).unwrap();
-    String::from_utf8(bytes.unwrap()).unwrap()
+    read_text(sim, path("meta.properties"))
 }
 
 #[test]
@@ -223,9 +222,7 @@ fn metadata_survive_the_loss_of_the_wal_volume() {
     sim.power_cut();
     let detached =
         MetaProperties { wal: None, ..MetaProperties::from_text(&meta_text(&sim)).unwrap() };
-    let (env, path) = (sim.env(0), Path::new(LOG_DIR).join("meta.properties"));
-    let detach = async move { env.write_file_atomically(&path, detached.to_text().into()).await };
-    sim.run(detach).unwrap().unwrap();
+    write_file(&sim, path("meta.properties"), detached.to_text());
     run_broker(&sim, with_wal_dirs(&[]), |client| async move {
         assert_eq!(append(&client, "t", 100).await, Ok(0));
     });

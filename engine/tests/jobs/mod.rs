@@ -34,4 +34,4 @@ mod scrub;
 #[cfg(test)]
 mod shared_flushes;
 #[cfg(test)]
-mod test_shard;
+pub mod test_shard;

@@ -7,7 +7,7 @@ use millrace_metadata::loader::{LoadedMetadata, MetadataLoader};
 use millrace_metadata::snapshot;
 
 use super::*;
-use crate::broker::harness::{append_value, quarantined_segments};
+use crate::broker::harness::{append_value, crash, quarantined_segments};
 
 const NEW_TOPIC: Uuid = Uuid(701);
 const RECORDS: usize = 20;
@@ -29,7 +29,7 @@ fn broker_with_records_and_client(seed: u64) -> (Sim, Controllers, SimClient) {
         slot.set(Some(client.clone()));
         create_topic(&quorum, NEW_TOPIC, client.online_log_dirs()[0]);
         // The write-ahead log needs a moment to get a file.
-        client.env().sleep_until(client.env().now().plus_ms(2_000)).await;
+        sleep(&client, 2_000).await;
         for _ in 0..RECORDS {
             append_value(&client, "t", VALUE).await.unwrap();
         }
@@ -130,8 +130,7 @@ fn removing_a_quarantine_that_waits_for_space_does_not_fail_the_disk() {
     run_for_a_second(&sim);
     assert!(!sim.triggered_faults().is_empty());
     let name = list(&sim, LOG_DIR).into_iter().find(|name| name.ends_with("-stray")).unwrap();
-    let (env, path) = (sim.env(0), Path::new(LOG_DIR).join(name));
-    sim.run(async move { env.remove_dir(&path).await }).unwrap().unwrap();
+    remove_dir(&sim, Path::new(LOG_DIR).join(name));
     sim.clear_faults();
     sim.run_until(sim.now().plus_ms(3_000));
     assert!(!client.signals().disks.has_failed(0));
@@ -146,13 +145,8 @@ fn replica_in_two_log_directories_is_quarantined_only_if_it_can_be_copied() {
     controllers.start(&sim, both(), |_| true).unwrap();
     sim.kill();
     for log_dir in &log_dirs {
-        let (env, dir) = (sim.env(0), log_dir.join("t-0"));
-        let create = async move {
-            env.create_dir(&dir).await.unwrap();
-            let text = PartitionMetadata::new(TOPIC, 1).to_text();
-            env.write_file_atomically(&dir.join(PARTITION_METADATA), text.into()).await.unwrap();
-        };
-        sim.run(create).unwrap();
+        let text = PartitionMetadata::new(TOPIC, 1).to_text();
+        create_file(&sim, log_dir.join("t-0").join(PARTITION_METADATA), text);
     }
     assert!(controllers.start(&sim, both(), |_| true).is_err(), "the replica is in sync");
     sim.kill();
@@ -205,11 +199,7 @@ fn quarantine_has_all_records_after_a_crash_at_any_step() {
             change(&controllers);
             replace_log(&controllers);
             sim.run_steps(steps);
-            if steps % 2 == 0 {
-                sim.power_cut();
-            } else {
-                sim.kill();
-            }
+            crash(&sim, steps % 2 == 0);
             let was_complete = quarantined_records(&sim) == RECORDS;
             controllers.start(&sim, settings(2), |_| true).unwrap();
             run_for_a_second(&sim);

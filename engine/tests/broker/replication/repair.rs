@@ -10,6 +10,7 @@ use millrace_engine::shard::call::GetStats;
 use millrace_formats::record::control::{EndTransactionMarker, end_transaction_batch};
 
 use super::*;
+use crate::broker::disk::remove_file;
 
 /// The node is elected after it has copied the log, so that it serves reads.
 const FOLLOWING: Leadership = Leadership { leader: 2, epoch: 0 };
@@ -160,18 +161,7 @@ fn read(
     offset: Offset,
     isolation: Isolation,
 ) -> Result<(Vec<u8>, Vec<Offset>), ReadError> {
-    let item = ReadItem {
-        partition: PARTITION,
-        offset,
-        bytes_max: 1,
-        leader_epoch: -1,
-        last_fetched_epoch: -1,
-        log_start_offset: -1,
-    };
-    let reader = Reader::default();
-    let part = node
-        .call(Read { items: vec![item], bytes_max: 1, needs_one: true, isolation, reader })
-        .remove(0)?;
+    let part = node.call(read_call(PARTITION, offset, 1, isolation)).remove(0)?;
     Ok((part.records.concat(), part.aborted.iter().map(|(_, first)| *first).collect()))
 }
 
@@ -274,8 +264,7 @@ fn a_segment_that_is_lost_after_a_repair_before_the_log_start_is_missed() {
     connect(&node, log()).log_start.set(2);
     pass(&node, 2_000);
     expect_intact(&node, "it is repaired");
-    let env = node.sim.env(0);
-    node.sim.run(async move { env.remove_file(&segment_path(4)).await.unwrap() }).unwrap();
+    remove_file(&node.sim, segment_path(4));
     assert_eq!(unreadable(&node.crash(false, LEADING)), [4, 5, 6, 7]);
 }
 

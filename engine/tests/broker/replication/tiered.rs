@@ -10,6 +10,7 @@ use millrace_formats::record::builder::single_record;
 use millrace_formats::record::control::{EndTransactionMarker, end_transaction_batch};
 
 use super::*;
+use crate::broker::disk::write_file;
 use crate::broker::harness::read_partition;
 
 type Settings = [(&'static str, &'static str)];
@@ -127,12 +128,6 @@ impl Node {
             env.sync_dir(file.parent().unwrap()).await.unwrap();
         };
         self.sim.run(remove).unwrap();
-    }
-
-    fn write(&self, name: &str, text: String) {
-        let (env, file) = (self.sim.env(0), path(name));
-        let write = async move { env.write_file_atomically(&file, text.into()).await.unwrap() };
-        self.sim.run(write).unwrap();
     }
 
     /// Makes a call, and lets so many disk operations happen. Returns false if it needs fewer.
@@ -335,7 +330,8 @@ fn a_rebuild_checks_its_input_and_continues_across_a_gap() {
 #[test]
 fn a_start_that_was_not_stored_is_bounded_by_the_remote_segments() {
     let node = tiered();
-    node.write(PARTITION_METADATA, PartitionMetadata::new(PARTITION.topic_id, 0).to_text());
+    let text = PartitionMetadata::new(PARTITION.topic_id, 0).to_text();
+    write_file(&node.sim, path(PARTITION_METADATA), text);
     let node = node.restart(LEADS, TIERED);
     assert_eq!((node.starts(), node.log().settled_start), ((0, 6), 0));
     node.confirm(2..6);
@@ -354,7 +350,7 @@ fn a_start_that_was_not_stored_is_bounded_by_the_remote_segments() {
 fn lost_or_wrong_epochs_do_not_raise_the_log_start() {
     for (text, epoch) in [("garbage", None), ("0\n3\n0 0\n1 4\n3 8\n", Some(0))] {
         let node = tiered();
-        node.write(epochs::FILE_NAME, text.to_owned());
+        write_file(&node.sim, path(epochs::FILE_NAME), text);
         let node = node.restart(LEADS, TIERED).restart(LEADS, TIERED);
         node.confirm(0..6);
         let epochs = node.log().epochs;
@@ -369,7 +365,7 @@ fn lost_or_wrong_epochs_do_not_raise_the_log_start() {
 fn uploads_free_a_full_disk_as_far_as_the_stored_epochs_reach() {
     for (text, local_start) in [("0\n3\n0 0\n1 4\n2 8\n", 6), ("0\n1\n0 0\n", 4)] {
         let mut node = Node::with_history(1, &[], 12);
-        node.write(epochs::FILE_NAME, text.to_owned());
+        write_file(&node.sim, path(epochs::FILE_NAME), text);
         node.sim.set_disk_capacity(Some(0));
         node.apply_image(configured(FOLLOWS, TIERED));
         node.export(2).unwrap();

@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use millrace_engine::partition::AppendError;
 use millrace_engine::shard::call::{
-    Acks, Append, AppendItem, AppendOrigin, Isolation, Read, ReadError, ReadItem, ReadPart, Reader,
+    Acks, Append, AppendItem, AppendOrigin, Isolation, ReadError, ReadPart,
 };
 use millrace_formats::record::batch::BatchHeader;
 use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
 use millrace_formats::record::control::{EndTransactionMarker, end_transaction_batch};
 use millrace_formats::types::{Offset, ProducerId};
 
-use crate::broker::harness::{SimClient, partition, read_part};
+use crate::broker::harness::{SimClient, partition, read_call, read_part};
 
 pub const TOPIC: &str = "orders";
 const PRODUCERS: u64 = 3;
@@ -126,17 +126,7 @@ pub async fn fetch(
     bytes_max: usize,
 ) -> Result<ReadPart, ReadError> {
     let partition = partition(client, TOPIC);
-    let (leader_epoch, last_fetched_epoch, log_start_offset) = (-1, -1, -1);
-    let item = ReadItem {
-        partition,
-        offset,
-        bytes_max,
-        leader_epoch,
-        last_fetched_epoch,
-        log_start_offset,
-    };
-    let (isolation, reader) = (Isolation::Committed, Reader::default());
-    let read = Read { items: vec![item], bytes_max, needs_one: true, isolation, reader };
+    let read = read_call(partition, offset, bytes_max, Isolation::Committed);
     client.call(client.owner(partition), read).await.remove(0)
 }
 

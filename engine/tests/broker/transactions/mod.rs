@@ -20,8 +20,10 @@ use millrace_io::sim::Sim;
 use millrace_metadata::broker_config::FixedBrokerConfig;
 use millrace_metadata::topic_config::TopicConfig;
 
+use crate::broker::disk::write_file;
 use crate::broker::harness::{
-    LOG_DIR, SimClient, create_topic, partition, read_part, settings, start_with_settings,
+    LOG_DIR, SimClient, create_topic, partition, read_part, settings, shut_down, sleep,
+    start_with_settings,
 };
 
 const WRITE: Step = Step::Write { producer: 0, key: 0 };
@@ -62,22 +64,12 @@ fn run<T: 'static>(
         End::PowerCut => sim.power_cut(),
         End::Kill => sim.kill(),
         End::Shutdown => {
-            signals.shutdown.start();
-            while ended.get() < shards {
-                assert!(sim.run_steps(100) > 0, "the broker does not stop");
-            }
-            let (env, marker) = (sim.env(0), Path::new(LOG_DIR).join(CLEAN_SHUTDOWN));
-            let text = format_clean_shutdown(-1).into();
-            sim.run(async move { env.write_file_atomically(&marker, text).await.unwrap() })
-                .unwrap();
+            shut_down(sim, &signals, &ended, shards);
+            write_file(sim, Path::new(LOG_DIR).join(CLEAN_SHUTDOWN), format_clean_shutdown(-1));
             sim.power_cut();
         }
     }
     result
-}
-
-async fn sleep_ms(client: &SimClient, ms: u64) {
-    client.env().sleep_until(client.env().now().plus_ms(ms)).await;
 }
 
 #[test]
@@ -109,7 +101,7 @@ fn a_segment_checkpoint_hides_no_aborted_transaction() {
         history = run(&sim, broker(), async move |client| {
             history.append(client, before).await;
             history.append(client, &[Step::Plain { key: 0 }; 4_000]).await;
-            sleep_ms(client, 90_000).await;
+            sleep(client, 90_000).await;
             history.append(client, after).await;
             history
         });
@@ -132,7 +124,7 @@ fn deleting_the_start_of_a_transaction_does_not_expose_its_rest() {
             timeout_ms: 1,
         };
         assert_eq!(client.call(0, DeleteRecords(vec![item])).await, [Ok(33)]);
-        sleep_ms(client, 5_000).await;
+        sleep(client, 5_000).await;
         history.check(client, 33).await;
         history.append(client, &[ABORT]).await;
         history.append_random(client, 40).await;
@@ -157,7 +149,7 @@ fn aborted_transactions_move_to_another_log_directory() {
         let path = Arc::from(log_dirs[log_dir].as_path());
         client.call(owner, MovePartition { partition, log_dir, path }).await.unwrap();
         while client.owner(partition) == owner || read_part(client, TOPIC, 0).await.is_err() {
-            sleep_ms(client, 10).await;
+            sleep(client, 10).await;
         }
         history.check(client, 0).await;
     });
@@ -178,7 +170,7 @@ fn compaction_keeps_the_last_committed_value_of_each_key() {
             for producer in [0, 1, 2, 9] {
                 history.append(client, &[Step::End { producer, commit: false }]).await;
             }
-            sleep_ms(client, 40_000).await;
+            sleep(client, 40_000).await;
             let (_, committed) = history.committed();
             let returned = consume(client, 0, 700).await;
             assert!(returned.len() < committed.len(), "nothing was compacted");
@@ -202,7 +194,7 @@ fn a_segment_holds_a_limited_number_of_aborted_transactions() {
         history.append(client, &[WRITE, ABORT].repeat(ABORTED_TRANSACTIONS_MAX - 1)).await;
         history.append(client, &[Step::End { producer: 9, commit: false }]).await;
         history.append(client, &[Step::Plain { key: 0 }]).await;
-        sleep_ms(client, 1_000).await;
+        sleep(client, 1_000).await;
         let first = fetch(client, 0, 1).await.unwrap();
         assert!(first.is_in_older_segment);
         assert_eq!(first.aborted, [(9, 0)]);

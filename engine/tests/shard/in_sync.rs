@@ -22,6 +22,7 @@ use millrace_formats::types::{LogId, Nanos, Offset, Uuid};
 use millrace_metadata::record;
 use millrace_metadata::topic_config::TopicConfig;
 
+use crate::shard::fetch::{item as consumer_item, read_at};
 use crate::shard::harness::{TestShard, empty_log, partition, topic_record};
 
 /// One second.
@@ -89,14 +90,7 @@ fn leader(metadata: &Metadata, min_in_sync: i32) -> TestShard {
 }
 
 fn item(offset: Offset, leader_epoch: i32) -> ReadItem {
-    ReadItem {
-        partition: partition(0),
-        offset,
-        bytes_max: 1 << 20,
-        leader_epoch,
-        last_fetched_epoch: -1,
-        log_start_offset: 0,
-    }
+    ReadItem { leader_epoch, log_start_offset: 0, ..consumer_item(0, offset) }
 }
 
 fn read(
@@ -127,15 +121,8 @@ fn fetch(shard: &mut TestShard, at: u64, broker: i32, offset: Offset) -> ReadPar
 }
 
 fn high_watermark(shard: &mut TestShard, at: u64) -> Offset {
-    let (number, isolation) = (2_000_000 + at, Isolation::Uncommitted);
-    let read = Read {
-        items: vec![item(0, -1)],
-        bytes_max: 1 << 20,
-        needs_one: true,
-        isolation,
-        reader: Reader::default(),
-    };
-    shard.call(at, number, read);
+    let number = 2_000_000 + at;
+    read_at(shard, at, number, item(0, -1));
     match shard.replies.remove(&number) {
         Some(Reply::Read(parts)) => parts[0].as_ref().unwrap().high_watermark,
         other => panic!("{other:?}"),

@@ -4,32 +4,18 @@ use millrace_engine::partition::AppendError;
 use millrace_engine::shard::RecoveredState;
 use millrace_engine::shard::call::{
     AwaitFollowed, GetStats, Isolation, ListOffsets, OffsetAndTimestamp, OffsetQuery, OffsetSpec,
-    Read, ReadError, ReadItem, Reader, Reply,
+    ReadError, Reply,
 };
 use millrace_engine::shard::event::{CheckpointFile, Event};
 use millrace_formats::types::{LeaderEpoch, NodeId, Offset, Uuid};
 use millrace_metadata::placement::LogDirs;
 use millrace_metadata::record;
 
+use crate::broker::harness::read_call;
 use crate::shard::harness::{TestShard, io_error, partition, partition_record, topic_record};
 
 fn read(shard: &mut TestShard, number: u64, isolation: Isolation) -> Option<ReadError> {
-    let item = ReadItem {
-        partition: partition(0),
-        offset: 0,
-        bytes_max: 1,
-        leader_epoch: -1,
-        last_fetched_epoch: -1,
-        log_start_offset: -1,
-    };
-    let read = Read {
-        items: vec![item],
-        bytes_max: 1,
-        needs_one: true,
-        isolation,
-        reader: Reader::default(),
-    };
-    shard.call(9, number, read);
+    shard.call(9, number, read_call(partition(0), 0, 1, isolation));
     match &shard.replies[&number] {
         Reply::Read(parts) => parts[0].as_ref().err().copied(),
         other => panic!("{other:?}"),

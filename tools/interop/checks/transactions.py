@@ -25,7 +25,7 @@ def begin(context, name, topic, value):
     """Returns a producer whose open transaction has a record in partition 0."""
     from confluent_kafka import Producer
     producer = Producer({"bootstrap.servers": context.bootstrap, "transactional.id": name, "transaction.timeout.ms": 900_000,
-                         "metadata.recovery.strategy": "none", **RECONNECT})
+                         **RECONNECT})
     producer.init_transactions(WAIT_SECONDS)
     producer.begin_transaction()
     producer.produce(topic, value, partition=0)

@@ -15,6 +15,7 @@ from .normalize import Normalizer
 from .probe import RESPONSE_SECONDS, UNKNOWN_ID, WAIT_SECONDS, error_codes, exchange
 from .schemas import Message
 
+REQUEST_TIMED_OUT = 7
 # A value of a request that differs between the controllers.
 Local = Callable[[MetadataLog], Any]
 # The settings in a response to CreateTopics are compared elsewhere, and broker epochs in the metadata.
@@ -85,7 +86,11 @@ class ControllerPair:
 
     def send(self, api: str, request: Message, version: int | None = None) -> list[Message]:
         """Returns both responses without comparing them."""
-        return [exchange(log.connection, api, resolve(request, log), version) for log in self.logs]
+        kafka, ours = (exchange(log.connection, api, resolve(request, log), version) for log in self.logs)
+        # Kafka drops a heartbeat that has waited in its queue for half of the heartbeat interval.
+        while api == "BrokerHeartbeat" and kafka["ErrorCode"] == REQUEST_TIMED_OUT:
+            kafka = exchange(self.kafka.connection, api, resolve(request, self.kafka), version)
+        return [kafka, ours]
 
     def call(self, api: str, request: Message, version: int | None = None) -> Message:
         """Returns Kafka's response. `compare` reports if the other one differs."""

@@ -12,7 +12,7 @@
     tools/test --quick             without the slower client checks
     tools/test --target kafka      the client checks against Apache Kafka, which tests the suite itself
 
-The cheap steps come first. A step that fails does not keep the others from running. The last line is
+The cheap steps come first. Only a failed build keeps others from running. The last line is
 `N passed, M failed, K skipped`, over all steps and checks. docs/internals/testing.md has the details.
 """
 
@@ -216,6 +216,9 @@ def run(steps):
     for step in (step for step in steps if not step.is_beside):
         if step.name == "clients" and "provision" in named:
             named["provision"].ended.wait()
+        if step.name in NEEDS and any(named[name].failed for name in ("build", "programs") if name in named):
+            # Its failures would bury the compiler's message, or it would test older programs.
+            step.commands, step.failed = [], 1
         step.run()
     for thread in threads:
         thread.join()

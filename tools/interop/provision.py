@@ -120,19 +120,24 @@ def jdk():
     package("javac", "default-jdk-headless")
 
 
-def kafka(version: str) -> Path:
-    """One version of Apache Kafka. Returns the directory of its jars."""
-    directory = CACHE / f"kafka-{version}"
+def maven(pom: Path, version: str, directory: Path, *flags: str) -> Path:
+    """Downloads the dependencies of `pom` into `directory`, and returns that."""
 
-    def build() -> None:
+    def fetch() -> None:
         package("mvn", "maven")
         for old in directory.glob("*.jar"):
             old.unlink()
-        run(["mvn", "-q", "-B", "-f", HERE / "pom.xml", "dependency:copy-dependencies", f"-Dkafka.version={version}",
-             f"-DoutputDirectory={directory}"])
+        # Java ignores HOME, and the user of a container often has no other home.
+        run(["mvn", "-q", "-B", "-f", pom, "dependency:copy-dependencies", f"-Dkafka.version={version}", *flags,
+             f"-DoutputDirectory={directory}", f"-Dmaven.repo.local={Path.home() / '.m2/repository'}"])
 
-    once(directory, digest(HERE / "pom.xml"), build)
+    once(directory, digest(pom), fetch)
     return directory
+
+
+def kafka(version: str) -> Path:
+    """One version of Apache Kafka. Returns the directory of its jars."""
+    return maven(HERE / "pom.xml", version, CACHE / f"kafka-{version}")
 
 
 def jars():
@@ -161,17 +166,7 @@ def classes() -> None:
 
 def streams(version: str) -> Path:
     """One version of Kafka Streams. Returns the directory of its jars."""
-    pom, libraries = APPLICATION_SOURCES / "pom.xml", APPLICATIONS / f"streams-{version}"
-
-    def fetch():
-        package("mvn", "maven")
-        for old in libraries.glob("*.jar"):
-            old.unlink()
-        run(["mvn", "-q", "-B", "-f", pom, "dependency:copy-dependencies", f"-Dkafka.version={version}",
-             "-DincludeArtifactIds=kafka-streams,rocksdbjni", f"-DoutputDirectory={libraries}"])
-
-    once(libraries, digest(pom), fetch)
-    return libraries
+    return maven(APPLICATION_SOURCES / "pom.xml", version, APPLICATIONS / f"streams-{version}", "-DincludeArtifactIds=kafka-streams,rocksdbjni")
 
 
 def applications():

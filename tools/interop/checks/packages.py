@@ -35,6 +35,8 @@ $(complete -p millrace-tools | awk '{print $(NF - 1)}') millrace-tools --replica
 """
 # `tools/test` trades speed of the programs for that of their build.
 USER_ENVIRONMENT = builds.user_environment()
+# For unoptimized builds that are used once.
+QUICK_BUILD = USER_ENVIRONMENT | {"CARGO_INCREMENTAL": "0", "CARGO_PROFILE_DEV_DEBUG": "false"}
 
 
 def package_programs_under_test(context, *kinds):
@@ -174,7 +176,7 @@ def debian(context):
 
 def cargo_package(context, *flags, seconds):
     run(["cargo", "package", "--manifest-path", ROOT / "Cargo.toml", "--workspace", "--exclude", "millrace-released-api", "--allow-dirty",
-         "--target-dir", context.work, *flags], seconds=seconds, env=USER_ENVIRONMENT)
+         "--target-dir", context.work, *flags], seconds=seconds, env=QUICK_BUILD)
     return list((context.work / "package").glob("*.crate"))
 
 
@@ -211,7 +213,7 @@ def cargo_install(context):
         run([*git, "add", "--all"])
         run([*git, "commit", "--quiet", "--no-gpg-sign", "--message", "check"])
         run(["cargo", "install", "--locked", "--debug", "--git", source.as_uri(), "--root", prefix, "--target-dir", context.work / "target",
-             *PROGRAMS], seconds=HOURS, env=USER_ENVIRONMENT)
+             *PROGRAMS], seconds=HOURS, env=QUICK_BUILD)
         expect_working_prefix(context, prefix)
 
 

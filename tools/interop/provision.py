@@ -166,7 +166,8 @@ def classes() -> None:
 
 def streams(version: str) -> Path:
     """One version of Kafka Streams. Returns the directory of its jars."""
-    return maven(APPLICATION_SOURCES / "pom.xml", version, APPLICATIONS / f"streams-{version}", "-DincludeArtifactIds=kafka-streams,rocksdbjni")
+    return maven(APPLICATION_SOURCES / "pom.xml", version, APPLICATIONS / f"streams-{version}",
+                 "-DincludeArtifactIds=kafka-streams,rocksdbjni")
 
 
 def applications():

@@ -27,6 +27,8 @@ class Step:
     # The output of a step that runs beside others is printed in one piece, at the end of each command.
     is_beside: bool = False
     niceness: int = 0
+    # If one of these steps does not compile, this one would bury the compiler's message, or test older programs.
+    builders: list["Step"] = field(default_factory=list)
     passed: int = 0
     failed: int = 0
     skipped: int = 0
@@ -42,6 +44,9 @@ class Step:
 
     def run(self) -> None:
         started = time.monotonic()
+        if any(step.failed and not step.tests for step in self.builders):
+            say(f"\n==== {self.name}: not run, because the build has failed")
+            self.commands, self.failed = [], 1
         for command in self.commands:
             say(f"\n==== {self.name}: {' '.join(command)}")
             self.execute(command)

@@ -164,6 +164,7 @@ def plan(arguments):
         if name == "clients":
             commands[0] += extra
         step = Step(name, commands)
+        step.builders = [earlier for earlier in steps if earlier.name in ("build", "programs", "simulator")]
         if not arguments.only and not arguments.part:
             step.is_beside, step.niceness = name in DOWNLOADS + SIMULATIONS, 15 * (name in SIMULATIONS)
         steps.append(step)
@@ -216,9 +217,6 @@ def run(steps):
     for step in (step for step in steps if not step.is_beside):
         if step.name == "clients" and "provision" in named:
             named["provision"].ended.wait()
-        if step.name in NEEDS and any(named[name].failed for name in ("build", "programs") if name in named):
-            # Its failures would bury the compiler's message, or it would test older programs.
-            step.commands, step.failed = [], 1
         step.run()
     for thread in threads:
         thread.join()

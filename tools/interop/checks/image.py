@@ -98,13 +98,13 @@ def files(directory):
 def life_cycle(context):
     host = Host(context)
     host.publish(9092, 9092)
+    data = host.volume("data")
     # skopeo reads archives with the library of `podman load`.
     for reference in ("docker-archive:{}:millrace:latest", "oci:{}:latest"):
         source = host.image / ("layout" if reference.startswith("oci") else "image.tar")
         config = json.loads(run(["skopeo", "inspect", "--config", reference.format(source)])[0])["config"]
         expect(config["User"] == "1000:1000" and DATA in config["Volumes"] and "9092/tcp" in config["ExposedPorts"], str(config))
         run(["skopeo", "copy", reference.format(source), f"dir:{context.work / 'copy'}"])
-    data = host.volume("data")
     with Container(host, volumes={DATA: data}, read_only=True) as container:
         context.note(f"first acknowledgement {expect_record(container, 9092):.0f} ms after the start")
         status = container.execute("cat", "/proc/1/status")

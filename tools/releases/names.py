@@ -9,6 +9,7 @@ import argparse
 import contextlib
 import json
 import re
+import shutil
 import socket
 import subprocess
 import sys
@@ -187,8 +188,7 @@ class Programs:
     def load(self, archive: Path) -> Iterator[str]:
         """Yields an error for each file of a release that the programs do not load."""
         files = self.work / archive.parent.name
-        with tarfile.open(archive) as tar:
-            tar.extractall(files, filter="data")
+        shutil.unpack_archive(archive, files)
         for name in ("run", "compare"):
             try:
                 self.bench("report", "--text", "--out", files / "report.html", files / name)

@@ -248,7 +248,7 @@ fn refusal(owner: &Owner, own_id: &str, location: &str) -> TieringError {
     let remedy = if owner.restored_from.as_deref() == Some(own_id) {
         "it was restored from this one, so move the clients there"
     } else {
-        "use another bucket or rsm.config.key.prefix"
+        "if you have lost that cluster, run `millrace-tools storage restore`; otherwise use another bucket or rsm.config.key.prefix"
     };
     TieringError::NotOwner(format!(
         "{location} belongs to another cluster, {}, and not to {own_id} ({remedy})",

@@ -4,7 +4,7 @@
 //! has a flag that allows safe downgrades. Up to version 1, a successful response has a result for each feature.
 
 use millrace_metadata::controller::call::{FeatureUpdate, StoreFeature, UpdateFeatures};
-use millrace_metadata::features::{KRAFT_VERSION, SHARE_VERSION};
+use millrace_metadata::features::SHARE_VERSION;
 use millrace_metadata::group_config::check_dead_letters_kept;
 
 use super::api_error::ApiError;
@@ -60,14 +60,8 @@ async fn update(
         level: update.max_version_level,
         upgrade_type: upgrade_type(context, update),
     };
-    // A quorum always has this level.
-    let is_change = |update: &&UpdateFeaturesRequestFeatureUpdate| {
-        node.metadata_owner.own_quorum().is_none()
-            || update.feature != *KRAFT_VERSION
-            || update.max_version_level != 1
-    };
     let call = UpdateFeatures {
-        updates: request.feature_updates.iter().filter(is_change).map(update).collect(),
+        updates: request.feature_updates.iter().map(update).collect(),
         validate_only: request.validate_only,
     };
     node.call_controller(call).await?.map_err(|error| {

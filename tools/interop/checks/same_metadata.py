@@ -54,6 +54,7 @@ def run_history(brokers: Brokers, levels: tuple[int, int], number: int) -> int:
             brokers.reset()
             for name, level in zip(("metadata.version", ELR), levels):
                 administrator.set_level(name, level)
+            administrator.update_kraft_version()
             brokers.send_heartbeats()
             pair.compare("reset", f"history {number}")
             expect((pair.state["features"]["metadata.version"], pair.state["features"].get(ELR, 0)) == levels, f"no levels {levels}")

@@ -186,6 +186,12 @@ class Administrator:
         self.pair.call("UpdateFeatures", {"FeatureUpdates": [update], "ValidateOnly": name in ("metadata.version", ELR) or self.is_rare()})
         return True
 
+    def update_kraft_version(self) -> None:
+        """Tries both levels with each type of upgrade, also with unknown ones."""
+        for level, kind in ((level, kind) for level in (0, 1) for kind in range(5)):
+            update = {"Feature": "kraft.version", "MaxVersionLevel": level, "UpgradeType": kind}
+            self.pair.call("UpdateFeatures", {"FeatureUpdates": [update]})
+
     def set_level(self, name: str, level: int) -> None:
         kind = UPGRADE if level >= self.pair.state["features"].get(name, 0) else SAFE_DOWNGRADE
         self.pair.call("UpdateFeatures", {"FeatureUpdates": [{"Feature": name, "MaxVersionLevel": level, "UpgradeType": kind}]})

@@ -98,12 +98,13 @@ class Administrator:
         return True
 
     def elect_overdue(self) -> None:
-        """Runs the elections that the controllers would run at different times."""
+        """Runs the elections that the controllers would run at different times. Kafka also elects when a fenced broker's session ends."""
         self.pair.catch_up()
         configs = self.pair.kafka.state["configs"]
         for name, topic in self.pair.kafka.state["topics"].items():
             is_unclean = configs.get(f"{TOPIC}/{name}/{UNCLEAN}", configs.get(f"{BROKER}//{UNCLEAN}")) == "true"
-            if leaderless := [int(index) for index, partition in topic.items() if partition["Leader"] < 0]:
+            both = [*topic.items(), *self.pair.ours.state["topics"].get(name, {}).items()]
+            if leaderless := sorted({int(index) for index, partition in both if partition["Leader"] < 0}):
                 self.pair.send("ElectLeaders", {"ElectionType": UNCLEAN_ELECTION if is_unclean else PREFERRED_ELECTION,
                                                 "TopicPartitions": [{"Topic": name, "Partitions": leaderless}]})
 

@@ -1,6 +1,8 @@
 """Tests of the suite itself: its own verification must detect errors."""
 
 import ast
+import contextlib
+import io
 import sys
 from pathlib import Path
 
@@ -38,6 +40,15 @@ def names(context):
     missing = [f"{file}:{line}: {module.__name__}.{name}" for file, line, module, name in uses
                if not hasattr(module, name)]
     expect(not missing, f"missing attributes: {missing}")
+
+
+@check("self-test: a step runs after failed tests, but not after a failed build", stage=FRESH)
+def failed_build(context: Context) -> None:
+    for tests in (0, 1):
+        step = steps.Step("later", [["true"]], builders=[steps.Step("earlier", [], failed=1, tests=tests)])
+        with contextlib.redirect_stdout(io.StringIO()):
+            step.run()
+        expect((step.passed, step.failed) == (tests, 1 - tests), step.verdict())
 
 
 @check("self-test: each check, step, simulation and injected fault is in exactly one part of --long", stage=FRESH)

@@ -251,6 +251,9 @@ impl Cluster {
         let replicas = self.history.partition(id).filter(|it| it.replicas.len() >= 3)?.replicas;
         let machines = replicas.iter().filter_map(|id| self.machine(*id));
         let last = machines.min_by_key(|machine| machine.is_durable.get())?;
+        // A heartbeat between the fencing of the other two would rightly make the first of them a stale replica.
+        last.suspended_until.set(self.now().plus_ms(SESSION_MS / 6 + SESSION_MS / 2));
+        self.wait(SESSION_MS / 6);
         self.cut_power_after_others_fail(last)?;
         let others = self.layout.brokers.iter().filter(|other| **other != last.id);
         others.for_each(|other| self.start_node(*other));

@@ -19,6 +19,8 @@ from .tiered_store import expect_hidden
 
 FOREIGN = f"a-{'B' * 21}A/0/{0:020}-{'C' * 21}A.log"
 MANY = 120
+# A segment that is rolled during a write stays local until the next check of retention.
+RETENTION = {"log.retention.check.interval.ms": 500}
 
 
 @check("tiered neighbours: a store without conditional writes and the prefix of another Kafka cluster are refused", **OPTIONS)
@@ -71,7 +73,7 @@ def own_prefix(context: Context) -> None:
 
 @check("tiered neighbours: new replicas of many partitions wait for the store with few connections", **OPTIONS, long=True)
 def many_replicas(context: Context) -> None:
-    bucket, fast = Bucket(), {"millrace.tiering.roll.ms": 1_000, "remote.log.manager.task.interval.ms": 500}
+    bucket, fast = Bucket(), RETENTION | {"millrace.tiering.roll.ms": 1_000, "remote.log.manager.task.interval.ms": 500}
     with three_nodes(context, controllers.SETTINGS | SETTINGS | bucket.settings | fast) as cluster:
         cluster.start()
         leader, config = cluster.brokers[1], TIERED | {"local.retention.ms": "1", "min.insync.replicas": "1"}
@@ -97,7 +99,7 @@ def many_replicas(context: Context) -> None:
 def wide_share_group(context: Context) -> None:
     from confluent_kafka import ShareConsumer
     admin, count = kafka_node.free_port(), 40
-    own = {"millrace.tiering.roll.ms": 500, "millrace.admin.listener": f"127.0.0.1:{admin}", "millrace.shards": 1}
+    own = RETENTION | {"millrace.tiering.roll.ms": 500, "millrace.admin.listener": f"127.0.0.1:{admin}", "millrace.shards": 1}
     with context.fresh(SETTINGS | share_workers.SETTINGS | object_store.directory(context.work / "bucket") | own) as context.broker:
         port = context.broker.port
         confluent.create(context, JOBS, count, TIERED | {"local.retention.ms": "1"})

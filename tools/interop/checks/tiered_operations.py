@@ -24,7 +24,7 @@ TOPIC = "orders"
 TIERED = {"remote.storage.enable": "true", "local.retention.bytes": "0"}
 REMOTE = "kafka_server_brokertopicmetrics_remote"
 QUICK = {"remote.log.manager.task.interval.ms": 100, "millrace.tiering.roll.ms": 100, "millrace.tiering.checkpoint.interval.ms": 500,
-         "rlmm.config.remote.log.metadata.topic.num.partitions": 1}
+         "rlmm.config.remote.log.metadata.topic.num.partitions": 1, "log.retention.check.interval.ms": 500}
 
 
 def new_broker(context: Context, store: dict[str, Any]) -> tuple[Broker, int]:

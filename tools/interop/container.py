@@ -42,7 +42,8 @@ def unpacked_image(context):
     def build():
         for name in ("millrace", "millrace-tools"):
             run(["strip", "-o", directory / name, context.target.binary.with_name(name)])
-        run([provision.ROOT / "tools/dist/image/build", "--binaries", directory, "--output", directory / "image.tar"], seconds=120)
+        run([provision.ROOT / "tools/dist/image/build", "--fast", "--binaries", directory, "--output", directory / "image.tar"],
+            seconds=120)
         run(["tar", "--extract", "--file", directory / "image.tar", f"--one-top-level={directory / 'layout'}"])
         run(["umoci", "unpack", "--image", f"{directory / 'layout'}:latest", directory / "bundle"])
 

@@ -189,15 +189,15 @@ def build(binaries: Path) -> bytes:
     return content.getvalue()
 
 
-def options(description: str | None) -> argparse.Namespace:
+def options(description: str | None) -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(description=description)
     parser.add_argument("--binaries", type=Path, required=True, metavar="DIR", help=f"directory with {' and '.join(PROGRAMS)}")
     parser.add_argument("--output", type=Path, required=True, metavar="FILE", help="the tar file to write")
-    return parser.parse_args()
+    return parser
 
 
 if __name__ == "__main__":
-    arguments = options(__doc__)
+    arguments = options(__doc__).parse_args()
     try:
         arguments.output.write_bytes(build(arguments.binaries))
     except (BuildError, OSError) as error:

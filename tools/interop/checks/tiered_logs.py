@@ -15,6 +15,7 @@ from . import confluent, controllers
 from .backup import ALTER_REPLICA_LOG_DIRS
 from .confluent import until
 from .corruption import tools
+from .tiered_restore import execute, lose, restore, wait_for_uploads
 from .tiered_take_over import take_over
 from .tiered_upload import SECONDS, SETTINGS, Topic
 from .wire import Connection, array, string
@@ -119,7 +120,8 @@ def repaired_gap(context: Context) -> None:
 @check("tiered logs: a backup aborts a later transaction also in the segments that are uploaded meanwhile", **OPTIONS, long=True)
 def backup_during_commit(context: Context) -> None:
     from confluent_kafka import Producer
-    with context.fresh(settings(context) | {"transaction.state.log.num.partitions": 1}) as context.broker:
+    own = {"transaction.state.log.num.partitions": 1, "millrace.tiering.checkpoint.interval.ms": 500, "millrace.tiering.roll.ms": 500}
+    with context.fresh(settings(context) | own) as context.broker:
         broker = context.broker
         Topic(context, None, "first", UNTIERED).produce(12)
         topic = Topic(context, None, "orders", {"local.retention.bytes": -2})
@@ -141,8 +143,9 @@ def backup_during_commit(context: Context) -> None:
                 try:
                     expect(not list((context.work / name).glob("*/orders-0")), "the backup is too fast")
                     uploads = set((context.work / "bucket").glob("orders-*/0/*manifest"))
-                    commit("later")
-                    topic.produce(3)
+                    for _ in range(6):
+                        commit("later")
+                        topic.produce(1)
                     until(lambda: len(set((context.work / "bucket").glob("orders-*/0/*manifest")) - uploads) > 1, "no upload", SECONDS)
                     meanwhile()
                 finally:
@@ -150,7 +153,7 @@ def backup_during_commit(context: Context) -> None:
                 return backup.wait(SECONDS)
 
         def free_disk() -> None:
-            topic.alter({"local.retention.bytes": 1})
+            topic.alter({"local.retention.bytes": 0})
             topic.wait_for_local_retention(broker.data)
 
         commit("earlier")
@@ -164,6 +167,12 @@ def backup_during_commit(context: Context) -> None:
         free_disk()
         found = [[value for _, value in confluent.read_partitions(context, name, 1)[0] if len(value) < 10] for name in ("orders", "plain")]
         expect(found == [[b"earlier"]] * 2, f"the topics have {found}")
+        wait_for_uploads(broker)
+        lose(broker)
+        restore(broker, "--accept-loss", *execute())
+        broker.start()
+        values = [value for _, value in confluent.read_partitions(context, "orders", 1)[0] if len(value) < 10]
+        expect(values == [b"earlier"], f"the bucket returns {values}")
 
 
 @check("tiered logs: a formerly compacted log is uploaded with its gaps", **OPTIONS)

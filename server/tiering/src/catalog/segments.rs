@@ -85,13 +85,14 @@ impl Segments {
     }
 
     /// A finished segment with the record of `history` at `offset`, and the offset at which a reader has to leave it. Segments that are
-    /// within the history come first, and then those that reach furthest.
+    /// within the history come first, and then those that reach furthest. Among these, the latest upload counts: a restored
+    /// backup has abort markers where the segments of its original have commits or records.
     #[must_use]
     pub fn find(&self, offset: Offset, history: History<'_>) -> Option<(RemoteSegment, Offset)> {
         (self.finished_from(offset).take_while(|it| it.start <= offset))
             .map(|it| (it.shared_with(history), it))
             .filter_map(|(shared, it)| shared.contains(&offset).then_some((it, shared.end)))
-            .max_by_key(|(it, end)| (it.end == *end, *end))
+            .max_by_key(|(it, end)| (it.end == *end, *end, it.changed_ms))
     }
 
     /// The offset up to which finished segments have the records of `history` from its start, without a gap. A segment that leaves the

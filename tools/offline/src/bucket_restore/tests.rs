@@ -90,6 +90,16 @@ fn overlapping_uploads_of_one_broker_are_reported_and_never_deleted() {
 }
 
 #[test]
+fn the_later_upload_of_the_same_offsets_counts() {
+    for (later, bytes) in [(0, 99), (1, 99), (0, 78)] {
+        let mut all = numbered(&[(0, 0, 10); 2]);
+        (all[later].changed_ms, all[later].bytes, all[1 - later].bytes) = (1, bytes, 99);
+        let chain = Chain::choose(&Segments::new("topic", all), &epochs(&[(0, 0)]), 0);
+        assert_eq!(chain.segments[0].0.id, Uuid(later as u128));
+    }
+}
+
+#[test]
 fn a_second_restore_deletes_only_what_its_chain_has() {
     let own = Segments::new("topic", numbered(&[(0, 0, 15), (9, 15, 70)]));
     // The log start, a segment that the first restore has left out, and whether it stays.

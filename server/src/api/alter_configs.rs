@@ -6,7 +6,7 @@
 use millrace_metadata::controller::call::{AlterConfigs, ConfigOp, ResourceValues};
 
 use super::api_error::ApiError;
-use super::incremental_alter_configs::{check_resource, log_changes};
+use super::incremental_alter_configs::{check_resource, log_changes, outcomes};
 use super::{NodeContext, RequestContext};
 use crate::protocol::messages::alter_configs::{
     AlterConfigsRequestResource, AlterConfigsResponseResource,
@@ -18,13 +18,8 @@ pub(super) async fn handle(
     context: &RequestContext,
     request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
-    let check = |resource: &AlterConfigsRequestResource| {
-        check_resource(
-            node,
-            context,
-            (resource.resource_type, &resource.resource_name),
-            added(resource),
-        )
+    let check = |it: &AlterConfigsRequestResource| {
+        check_resource(node, context, (it.resource_type, &it.resource_name), added(it))
     };
     let checks: Vec<_> = request.resources.iter().map(check).collect();
     let valid = request.resources.iter().zip(&checks).filter(|(_, check)| check.is_ok());
@@ -32,20 +27,10 @@ pub(super) async fn handle(
         resources: valid.map(|(resource, _)| values_of(resource)).collect(),
         validate_only: request.validate_only,
     };
-    let results: Vec<_> = match node.call_controller(call).await {
-        Ok(results) => results.iter().map(|result| ApiError::from(&result.result)).collect(),
-        Err(error) => vec![ApiError::from(error); request.resources.len()],
-    };
-    let mut results = results.into_iter();
-    let responses = request.resources.into_iter().zip(checks).map(|(resource, check)| {
-        let error = match check {
-            Ok(()) => results.next().expect("there is one result per valid resource"),
-            Err(error) => error,
-        };
+    let errors = outcomes(checks, node.call_controller(call).await);
+    let responses = request.resources.into_iter().zip(errors).map(|(resource, error)| {
         if error == ApiError::NONE && !request.validate_only {
-            let values = resource.configs.iter();
-            let values =
-                values.map(|config| (ConfigOp::Set, config.name.as_str(), config.value.as_deref()));
+            let values = added(&resource).map(|(name, value)| (ConfigOp::Set, name, value));
             log_changes(context, resource.resource_type, &resource.resource_name, values);
         }
         AlterConfigsResponseResource {

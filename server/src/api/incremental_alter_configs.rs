@@ -7,11 +7,11 @@
 use millrace_config::definitions::{self, Definition};
 use millrace_metadata::configs::{ConfigResource, ResourceKind};
 use millrace_metadata::controller::call::{
-    ConfigChange, ConfigOp, IncrementalAlterConfigs, ResourceChanges,
+    AlterConfigResult, ConfigChange, ConfigOp, IncrementalAlterConfigs, ResourceChanges,
 };
 use millrace_metadata::group_config::{DEAD_LETTER_TOPIC, dead_letter_topic};
 
-use super::api_error::ApiError;
+use super::api_error::{ApiError, ControllerUnavailable};
 use super::authorization::{Operation, Resource};
 use super::cordons::CORDONED;
 use super::{NodeContext, RequestContext, loggers};
@@ -30,13 +30,8 @@ pub(super) async fn handle(
     if request.resources.is_empty() {
         return IncrementalAlterConfigsResponse { responses: of_loggers, ..Default::default() };
     }
-    let check = |resource: &IncrementalAlterConfigsRequestResource| {
-        check_resource(
-            node,
-            context,
-            (resource.resource_type, &resource.resource_name),
-            added(resource),
-        )
+    let check = |it: &IncrementalAlterConfigsRequestResource| {
+        check_resource(node, context, (it.resource_type, &it.resource_name), added(it))
     };
     let checks: Vec<_> = request.resources.iter().map(check).collect();
     let valid = request.resources.iter().zip(&checks).filter(|(_, check)| check.is_ok());
@@ -44,16 +39,8 @@ pub(super) async fn handle(
         resources: valid.map(|(resource, _)| changes_of(resource)).collect(),
         validate_only: request.validate_only,
     };
-    let results: Vec<_> = match node.call_controller(call).await {
-        Ok(results) => results.iter().map(|result| ApiError::from(&result.result)).collect(),
-        Err(error) => vec![ApiError::from(error); request.resources.len()],
-    };
-    let mut results = results.into_iter();
-    let responses = request.resources.into_iter().zip(checks).map(|(resource, check)| {
-        let error = match check {
-            Ok(()) => results.next().expect("there is one result per valid resource"),
-            Err(error) => error,
-        };
+    let errors = outcomes(checks, node.call_controller(call).await);
+    let responses = request.resources.into_iter().zip(errors).map(|(resource, error)| {
         if error == ApiError::NONE && !request.validate_only {
             let changes = resource.configs.iter().filter_map(|config| {
                 let op = ConfigOp::from_id(config.config_operation)?;
@@ -72,6 +59,19 @@ pub(super) async fn handle(
         responses: responses.chain(of_loggers).collect(),
         ..IncrementalAlterConfigsResponse::default()
     }
+}
+
+/// The error of each resource. The controller has replied for those that passed their check.
+pub(super) fn outcomes(
+    checks: Vec<Result<(), ApiError>>,
+    reply: Result<Vec<AlterConfigResult>, ControllerUnavailable>,
+) -> impl Iterator<Item = ApiError> {
+    let mut results = reply.map(Vec::into_iter);
+    checks.into_iter().map(move |check| match (check, &mut results) {
+        (Err(error), _) => error,
+        (_, Err(error)) => ApiError::from(*error),
+        (_, Ok(all)) => ApiError::from(&all.next().expect("one result per valid resource").result),
+    })
 }
 
 /// The values that a request sets or appends.

@@ -4,6 +4,7 @@ import os
 import random
 import time
 from contextlib import ExitStack
+from functools import partial
 
 from check import FRESH, SEED, check, expect
 from loop_disk import LoopDisk, run
@@ -180,23 +181,12 @@ def fill_and_free(context, kind, mib, cycles):
                  f"and resume after at most {max(t[1] for t in times):.1f} s")
 
 
-@check("full disk, ext4: appends fail, reads and deletions work, appends resume, 5 times",
-       needs=("venv", "loop"), stage=FRESH, seconds=180, targets=("millrace",), quick=False)
-def full_ext4(context):
-    fill_and_free(context, "ext4", 256, 5)
-
-
 # The minimum size of an xfs file system is 300 MiB.
-@check("full disk, xfs: appends fail, reads and deletions work, appends resume, 3 times",
-       needs=("venv", "loop"), stage=FRESH, seconds=180, targets=("millrace",), quick=False, long=True)
-def full_xfs(context):
-    fill_and_free(context, "xfs", 320, 3)
-
-
-@check("full disk, btrfs: appends fail, reads and deletions work, appends resume, 3 times",
-       needs=("venv", "loop"), stage=FRESH, seconds=180, targets=("millrace",), quick=False, long=True)
-def full_btrfs(context):
-    fill_and_free(context, "btrfs", 400, 3)
+FULL = {kind: (cycles, partial(fill_and_free, kind=kind, mib=size, cycles=cycles))
+        for kind, size, cycles in (("ext4", 256, 5), ("xfs", 320, 3), ("btrfs", 400, 3))}
+for name, (count, fill) in FULL.items():
+    check(f"full disk, {name}: appends fail, reads and deletions work, appends resume, {count} times",
+          needs=("venv", "loop"), stage=FRESH, seconds=180, targets=("millrace",), quick=False, long=name != "ext4")(fill)
 
 
 @check("full disk, ext4: the broker starts again although it never had room for a write-ahead log",

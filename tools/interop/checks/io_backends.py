@@ -160,8 +160,7 @@ for mode in ("direct", "buffered"):
             long=mode == "buffered")
     declare(mode, "SIGKILL: many times", sigkill.kills, 420 + 5 * sigkill.EXTRA_CYCLES, needs=("venv", "jars"))
     declare(mode, "stalled disk", disks.stalled, 90)
-    for kind, power, full in (("ext4", disks.power_ext4, disks.full_ext4), ("xfs", disks.power_xfs, disks.full_xfs),
-                              ("btrfs", disks.power_btrfs, disks.full_btrfs)):
+    for kind, power in (("ext4", disks.power_ext4), ("xfs", disks.power_xfs), ("btrfs", disks.power_btrfs)):
         declare(mode, f"power failure, {kind}: many times", power, 120)
-        declare(mode, f"full disk, {kind}: many times", full, 180)
+        declare(mode, f"full disk, {kind}: many times", disks.FULL[kind][1], 180)
     declare(mode, "full disk, btrfs: the write-ahead log cannot be overwritten", disks.overwrite_btrfs, 120)

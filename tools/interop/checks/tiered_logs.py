@@ -169,7 +169,7 @@ def backup_during_commit(context: Context) -> None:
         expect(found == [[b"earlier"]] * 2, f"the topics have {found}")
         wait_for_uploads(broker)
         lose(broker)
-        restore(broker, "--accept-loss", *execute())
+        expect("two histories" in str(restore(broker, "--accept-loss", *execute())["losses"]), "the older uploads are not reported")
         broker.start()
         values = [value for _, value in confluent.read_partitions(context, "orders", 1)[0] if len(value) < 10]
         expect(values == [b"earlier"], f"the bucket returns {values}")

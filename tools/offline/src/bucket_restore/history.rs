@@ -14,7 +14,7 @@ use millrace_store::format::SegmentName;
 use millrace_tiering::catalog::{History, REWRITER, RemoteSegment, Segments};
 use millrace_tiering::checkpoint::format::SavedLog;
 
-use super::bucket::Bucket;
+use super::bucket::{Bucket, if_found};
 use super::checkpoints::id_of;
 use super::plan::PlannedLog;
 use super::rewrite::read_producers;
@@ -83,27 +83,36 @@ impl Chain {
             chain = Self { continued_from: Some(end), ..Self::choose(&all, &longer, saved.start) };
         }
         chain.sort_out(foreign, saved.start);
-        chain.keep_ambiguous(found, saved.start);
+        let aborts = async |it: &RemoteSegment| {
+            let files = if_found(bucket.open(&name(it)).await)?.map(|it| it.manifest.indexes);
+            Ok(files.and_then(|it| it.transaction).map_or(0, |range| range.end - range.start))
+        };
+        chain.keep_ambiguous(found, saved.start, aborts).await?;
         Ok(chain)
     }
 
     /// A plain copy of a cluster, or a backup under release 0.4, can use the same leader epochs as its original. Only the segments show
-    /// that: the files of one log do not overlap.
-    pub fn keep_ambiguous(&mut self, found: &[RemoteSegment], start: Offset) {
+    /// that: the files of one log do not overlap. Where a backup has revoked commits, only the size of the index of `aborts` differs.
+    pub async fn keep_ambiguous(
+        &mut self,
+        found: &[RemoteSegment],
+        start: Offset,
+        aborts: impl AsyncFn(&RemoteSegment) -> Result<u64>,
+    ) -> Result<()> {
         let history = History { epochs: self.epochs.starts(), start, end: self.offsets.end };
         let mut uploads = Vec::from_iter(
             found.iter().filter(|it| it.broker != REWRITER && it.is_within(history)),
         );
         let file = |it: &RemoteSegment| (it.broker, it.start, it.end, it.bytes, it.max_timestamp);
         uploads.sort_by_key(|it| file(it));
-        let overlaps = uploads.windows(2).filter_map(|pair| {
-            let (a, b) = (pair[0], pair[1]);
-            (a.broker == b.broker && b.start < a.end && file(a) != file(b)).then_some(b.start)
-        });
-        self.ambiguous_from = overlaps.min();
-        if self.ambiguous_from.is_some() {
-            self.obsolete.retain(|it| it.end <= start);
+        for &[a, b] in uploads.array_windows() {
+            let overlaps = a.broker == b.broker && b.start < a.end;
+            if overlaps && (file(a) != file(b) || aborts(a).await? != aborts(b).await?) {
+                self.ambiguous_from = Some(self.ambiguous_from.unwrap_or(b.start).min(b.start));
+            }
         }
+        self.obsolete.retain(|it| self.ambiguous_from.is_none() || it.end <= start);
+        Ok(())
     }
 
     /// Decides on the segments that an earlier restore has not used. They may be of another history, whose log start is unknown. Or an

@@ -77,25 +77,21 @@ fn records_of_another_history_are_reported_and_never_deleted() {
 
 #[test]
 fn overlapping_uploads_of_one_broker_are_reported_and_never_deleted() {
-    // The end and the broker of the last segment, the first ambiguous offset, and the number of obsolete segments.
-    for (end, broker, expected) in [(22, 0, (Some(10), 1)), (22, 1, (None, 2)), (20, 0, (None, 2))]
-    {
-        let mut found = numbered(&[(0, 0, 10), (0, 10, 20), (0, 10, end)]);
-        found[2].broker = broker;
+    // The end, the broker and the aborts of the latest upload, the first ambiguous offset, and the number of obsolete segments.
+    for (end, broker, aborts, expected) in [
+        (22, 0, 0, (Some(10), 1)),
+        (22, 1, 0, (None, 2)),
+        (20, 0, 0, (None, 2)),
+        (20, 0, 34, (Some(10), 1)),
+    ] {
+        let mut found = numbered(&[(0, 0, 10), (0, 10, end), (0, 10, 20)]);
+        (found[1].broker, found[1].changed_ms) = (broker, 1);
         let all = Segments::new("topic", found.clone());
         let mut chain = Chain::choose(&all, &epochs(&[(0, 0)]), 10);
-        chain.keep_ambiguous(&found, 10);
+        let aborts = async |it: &RemoteSegment| Ok(if *it == found[1] { aborts } else { 0 });
+        block_on(chain.keep_ambiguous(&found, 10, aborts)).unwrap();
         assert_eq!((chain.ambiguous_from, chain.obsolete.len()), expected);
-    }
-}
-
-#[test]
-fn the_later_upload_of_the_same_offsets_counts() {
-    for (later, bytes) in [(0, 99), (1, 99), (0, 78)] {
-        let mut all = numbered(&[(0, 0, 10); 2]);
-        (all[later].changed_ms, all[later].bytes, all[1 - later].bytes) = (1, bytes, 99);
-        let chain = Chain::choose(&Segments::new("topic", all), &epochs(&[(0, 0)]), 0);
-        assert_eq!(chain.segments[0].0.id, Uuid(later as u128));
+        assert_eq!(chain.segments[0].0, found[1], "the latest upload counts");
     }
 }
 

@@ -49,7 +49,8 @@ LONG_PARTS = {
     # The checks of these parts compile earlier releases, or the project.
     "old-releases": "(releases|WAL directories): .*dc4b4bf",
     "releases": "releases: (?!.*dc4b4bf)",
-    "crates": "packages: (cargo|an installed)",
+    "crates": "packages: cargo package",
+    "installs": "packages: (cargo install|an installed)",
     "packages-x86_64": "packages: .* on x86_64",
     "packages-aarch64": "packages: .* on aarch64",
 }

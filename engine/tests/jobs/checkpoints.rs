@@ -13,15 +13,12 @@ use millrace_engine::storage::StorageSettings;
 use millrace_engine::storage::write::checkpoint_files::read_offsets;
 use millrace_engine::storage::write::checkpoint_files::read_offsets_by_name;
 use millrace_formats::types::{LogId, TopicPartition, Uuid};
-use millrace_io::sim::Sim;
 
-use crate::jobs::test_shard::{LOG_DIR, settings};
+use crate::jobs::test_shard::{LOG_DIR, settings, simulate};
 
 #[test]
 fn log_start_offsets_of_all_shards_are_merged() {
-    let sim = Sim::new(18);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(18, async move |env| {
         let log_dir = Path::new(LOG_DIR);
         env.create_dir(log_dir).await.unwrap();
         let shard = |shard| Storage::new(env.clone(), StorageSettings { shard, ..settings(false) });
@@ -68,6 +65,5 @@ fn log_start_offsets_of_all_shards_are_merged() {
             read_offsets_by_name(&env, log_dir, "log-start-offset-checkpoint").await.unwrap();
         let name = |name: &str, partition| (Arc::from(name), partition);
         assert_eq!(named, Some(BTreeMap::from([(name("a", 0), 7), (name("c", 3), 1)])));
-    };
-    sim.run(test).expect("ends");
+    });
 }

@@ -9,12 +9,11 @@ use millrace_engine::storage::Storage;
 use millrace_formats::record::batch::BatchHeader;
 use millrace_formats::types::Offset;
 use millrace_io::Env;
-use millrace_io::sim::Sim;
 use millrace_metadata::topic_config::TopicConfig;
 
 use crate::jobs::test_shard::{
     COMPACTED_SEGMENT_BYTES, Model, TestShard, batch_of_keys, file_bytes, open, open_job,
-    overwrite, partition_dir, settings, split_batches,
+    overwrite, partition_dir, settings, simulate, split_batches,
 };
 
 /// A log with several sealed segments. Each batch has one record, and there are only a few keys.
@@ -57,9 +56,7 @@ async fn offsets(shard: &TestShard, end: Offset) -> Vec<Offset> {
 
 #[test]
 fn a_small_offset_map_cleans_the_log_in_several_steps() {
-    let sim = Sim::new(30);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(30, async move |env| {
         let mut shard = write_log(env, 20).await;
         let end = shard.partition.sealed()[3].next_offset;
         let mut first_dirty_offset = 0;
@@ -81,15 +78,12 @@ fn a_small_offset_map_cleans_the_log_in_several_steps() {
         assert!(sealed.len() < 4, "small segments are joined: {sealed:?}");
         assert_eq!(sealed.last().map(|last| last.next_offset), Some(end));
         assert_eq!(offsets(&shard, end).await, (end - 20..end).collect::<Vec<_>>());
-    };
-    sim.run(test).expect("ends");
+    });
 }
 
 #[test]
 fn only_compacted_logs_are_opened_with_their_first_timestamps() {
-    let sim = Sim::new(33);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(33, async move |env| {
         let mut shard = write_log(env.clone(), 3).await;
         shard.stop_cleanly().await;
         let first_timestamps = |segments: &[SealedSegment]| {
@@ -105,15 +99,12 @@ fn only_compacted_logs_are_opened_with_their_first_timestamps() {
             let opened = open(&storage, open_job(1, Vec::new(), segment_bytes)).await.unwrap();
             assert_eq!(first_timestamps(&opened.sealed), expected);
         }
-    };
-    sim.run(test).expect("ends");
+    });
 }
 
 #[test]
 fn corrupt_segments_are_not_cleaned() {
-    let sim = Sim::new(31);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(31, async move |env| {
         let mut shard = write_log(env.clone(), 3).await;
         let sealed = shard.partition.sealed().to_vec();
         let path = partition_dir().join(format!("{:020}.log", sealed[1].base_offset));
@@ -124,15 +115,12 @@ fn corrupt_segments_are_not_cleaned() {
         assert!(error.is_corruption && error.path.ends_with(".log"), "{error}");
         assert_eq!(shard.partition.sealed(), sealed);
         assert_eq!(file_bytes(&env, &path).await, bytes);
-    };
-    sim.run(test).expect("ends");
+    });
 }
 
 #[test]
 fn the_bandwidth_limit_holds_for_reads_and_writes() {
-    let sim = Sim::new(32);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(32, async move |env| {
         let mut shard = write_log(env.clone(), 1_000).await;
         let mut request = shard.compaction(4, config(&shard));
         request.limits.io_bytes_per_second = Some(10_000);
@@ -144,6 +132,5 @@ fn the_bandwidth_limit_holds_for_reads_and_writes() {
         let seconds = (env.now().0 - start.0) / 1_000_000_000;
         let expected = 3 * bytes / 10_000;
         assert!((expected - 1..=expected + 1).contains(&seconds), "{seconds} s, not {expected} s");
-    };
-    sim.run(test).expect("ends");
+    });
 }

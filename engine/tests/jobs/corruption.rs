@@ -23,11 +23,10 @@ use millrace_engine::wal::replay::{self, RedoRecord};
 use millrace_formats::record::layout::HEADER_BYTES;
 use millrace_formats::types::{LogId, Offset};
 use millrace_io::Env;
-use millrace_io::sim::Sim;
 
 use crate::jobs::test_shard::{
     Model, PARTITION, TestShard, batch, config, file_bytes, file_names, open, open_job,
-    partition_dir, run_job, settings, split_batches, wal_file_path,
+    partition_dir, run_job, settings, simulate, split_batches, wal_file_path,
 };
 
 pub const SEGMENT_BYTES: i32 = 40_000;
@@ -312,9 +311,7 @@ pub fn log_name(base: Offset) -> String {
 
 /// Flips random bits in sealed segments, indexes, snapshots and checkpoints, one at a time.
 fn check_bit_flips(flips: usize, seed: u64) {
-    let sim = Sim::new(seed);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(seed, async move |env| {
         let written = WrittenLog::new(&env, 400).await;
         assert!(written.segment_base_offsets.len() > 4, "{:?}", written.segment_base_offsets);
         let sealed = &written.segment_base_offsets[..written.segment_base_offsets.len() - 1];
@@ -352,8 +349,7 @@ fn check_bit_flips(flips: usize, seed: u64) {
                 }
             }
         }
-    };
-    sim.run(test).expect("ends");
+    });
 }
 
 #[test]
@@ -375,9 +371,7 @@ fn truncation_points(log: &[u8], from: usize, step: usize) -> BTreeSet<usize> {
 /// Truncates the active segment at every `step`th byte, with and without a recovery point that shows that the
 /// rest had been flushed. Tries both at every position, or alternately.
 fn check_truncations(step: usize, try_both: bool) {
-    let sim = Sim::new(2);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(2, async move |env| {
         let written = WrittenLog::new(&env, 75).await;
         let base = *written.segment_base_offsets.last().unwrap();
         assert!(base > 0, "there is a sealed segment");
@@ -409,8 +403,7 @@ fn check_truncations(step: usize, try_both: bool) {
             assert_eq!((outcome.end, outcome.unrecoverable_tail), (first, None), "{what}");
             assert!(outcome.unreadable.is_empty(), "{what}");
         }
-    };
-    sim.run(test).expect("ends");
+    });
 }
 
 #[test]
@@ -421,9 +414,7 @@ fn truncated_active_segment_keeps_its_whole_batches() {
 /// Flips bits in the last four batches, with and without a recovery point that shows that they had been
 /// flushed.
 fn check_tail_bit_flips(sampling: (usize, usize)) {
-    let sim = Sim::new(3);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(3, async move |env| {
         let written = WrittenLog::new(&env, 120).await;
         let base = *written.segment_base_offsets.last().unwrap();
         let (name, whole) = (log_name(base), written.disk_image[&log_name(base)].clone());
@@ -452,8 +443,7 @@ fn check_tail_bit_flips(sampling: (usize, usize)) {
             assert!(outcome.end >= first, "{what}");
             assert!(outcome.unreadable.is_subset(&corrupt), "{what}: {outcome:?}");
         }
-    };
-    sim.run(test).expect("ends");
+    });
 }
 
 #[test]
@@ -463,9 +453,7 @@ fn flipped_bits_in_the_active_segment_affect_only_their_batch() {
 
 #[test]
 fn corrupt_or_missing_indexes_snapshots_and_checkpoints_are_rebuilt() {
-    let sim = Sim::new(4);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(4, async move |env| {
         let written = WrittenLog::new(&env, 200).await;
         let auxiliary_files: Vec<_> = written
             .disk_image
@@ -490,15 +478,12 @@ fn corrupt_or_missing_indexes_snapshots_and_checkpoints_are_rebuilt() {
                 assert_eq!((outcome.end, outcome.corrupt_ranges), (written.end, 0), "{what}");
             }
         }
-    };
-    sim.run(test).expect("ends");
+    });
 }
 
 #[test]
 fn corrupt_wal_loses_nothing_that_segments_contain() {
-    let sim = Sim::new(5);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(5, async move |env| {
         let written = WrittenLog::new(&env, 60).await;
         let dir = Path::new(crate::jobs::test_shard::LOG_DIR);
         let files = file_names(&env, dir).await;
@@ -537,6 +522,5 @@ fn corrupt_wal_loses_nothing_that_segments_contain() {
             let outcome = written.open_and_read(written.settings(false, 0), redo).await;
             written.check_outcome(&outcome, &BTreeSet::new(), &format!("bit {bit} of the WAL"));
         }
-    };
-    sim.run(test).expect("ends");
+    });
 }

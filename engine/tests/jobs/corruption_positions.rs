@@ -15,14 +15,13 @@ use millrace_engine::storage::StorageSettings;
 use millrace_engine::wal::replay::{self, RedoRecord};
 use millrace_formats::types::{LogId, Offset, TopicId, TopicPartition};
 use millrace_io::Env;
-use millrace_io::sim::Sim;
 
 use crate::jobs::corruption::{
     LEADER_EPOCH, ReadOutcome, SEGMENT_BYTES, WrittenLog, batch_headers, log_name, read_disk_image,
     sample_bits, sampling_ranges, step, with_flipped_bit,
 };
 use crate::jobs::test_shard::{
-    LOG_DIR, PARTITION, config, file_bytes, file_names, open, partition_dir, settings,
+    LOG_DIR, PARTITION, config, file_bytes, file_names, open, partition_dir, settings, simulate,
 };
 
 /// Returns corrupt variants of a file, with their descriptions: truncated to each of `lengths`, and with each
@@ -40,9 +39,7 @@ fn corrupted_variants(
 /// Indexes, snapshots and checkpoints contain nothing that cannot be rebuilt from the log.
 #[test]
 fn corrupt_auxiliary_files_lose_no_records() {
-    let sim = Sim::new(70);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(70, async move |env| {
         let written = WrittenLog::new(&env, 130).await;
         assert!(written.segment_base_offsets.len() > 2, "{:?}", written.segment_base_offsets);
         let is_auxiliary = |name: &str| !name.ends_with(".log") && name != "partition.metadata";
@@ -72,8 +69,7 @@ fn corrupt_auxiliary_files_lose_no_records() {
                 );
             }
         }
-    };
-    sim.run(test).expect("ends");
+    });
 }
 
 /// The position of a WAL entry, and the offsets of its records.
@@ -132,9 +128,7 @@ fn wal_entries(whole: &[u8], written: &WrittenLog) -> Vec<WalEntry> {
 /// records had been acknowledged then. The last entry may be a torn write.
 #[test]
 fn corrupt_wal_entry_loses_only_its_own_records() {
-    let sim = Sim::new(71);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(71, async move |env| {
         let mut shard = WrittenLog::append_batches(&env, 29).await;
         shard.commit();
         shard.wait_until_idle().await;
@@ -211,8 +205,7 @@ fn corrupt_wal_entry_loses_only_its_own_records() {
                 "truncated to {at}: {outcome:?}"
             );
         }
-    };
-    sim.run(test).expect("ends");
+    });
 }
 
 fn readable_offsets(outcome: &ReadOutcome, written: &WrittenLog) -> BTreeSet<Offset> {
@@ -255,9 +248,7 @@ fn check_metadata_log((begin, step): (usize, usize)) {
             error.to_string()
         })
     }
-    let sim = Sim::new(72);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(72, async move |env| {
         let mut written = WrittenLog::new(&env, 75).await;
         let metadata = format!("version: 0\ntopic_id: {}", METADATA.partition.topic_id);
         written.disk_image.insert("partition.metadata".to_owned(), metadata.into_bytes());
@@ -295,6 +286,5 @@ fn check_metadata_log((begin, step): (usize, usize)) {
             }
             assert!(rejected > 5 || base != last, "{name}: {rejected}");
         }
-    };
-    sim.run(test).expect("ends");
+    });
 }

@@ -21,7 +21,7 @@ use millrace_io::sim::{Fault, FaultRule, OpKind, Sim};
 
 use crate::jobs::test_shard::{
     Model, TestShard, batch, file_bytes, file_names, open, open_job, overwrite, partition_dir,
-    run_job, settings, wal_file_path,
+    run_job, settings, simulate, wal_file_path,
 };
 
 const SEGMENT_BYTES: i32 = 1_100_000;
@@ -107,9 +107,7 @@ fn new_partition_has_its_files_after_a_power_failure() {
 
 #[test]
 fn scanning_a_log_gives_the_same_result_as_trusting_its_indexes() {
-    let sim = Sim::new(2);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(2, async move |env| {
         let (model, shard) = write_and_stop(&env, 700).await;
         assert!(shard.partition.sealed().len() >= 2);
         let scanned = reopen(&env, settings(false), Vec::new()).await.unwrap();
@@ -135,15 +133,12 @@ fn scanning_a_log_gives_the_same_result_as_trusting_its_indexes() {
         env.remove_file(&partition_dir().join("leader-epoch-checkpoint")).await.unwrap();
         let scanned = reopen(&env, settings(true), Vec::new()).await.unwrap();
         assert_eq!(describe(&scanned), describe(&trusted));
-    };
-    sim.run(test).expect("ends");
+    });
 }
 
 #[test]
 fn recovery_does_not_depend_on_producer_snapshots() {
-    let sim = Sim::new(3);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(3, async move |env| {
         let (_, shard) = write_and_stop(&env, 700).await;
         let expected = reopen(&env, settings(false), Vec::new()).await.unwrap();
         let bases: Vec<i64> = shard.partition.sealed().iter().map(|s| s.next_offset).collect();
@@ -159,15 +154,12 @@ fn recovery_does_not_depend_on_producer_snapshots() {
             let found = reopen(&env, settings(false), Vec::new()).await.unwrap();
             assert_eq!(describe(&found), describe(&expected));
         }
-    };
-    sim.run(test).expect("ends");
+    });
 }
 
 #[test]
 fn directory_of_another_topic_id_is_quarantined() {
-    let sim = Sim::new(4);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(4, async move |env| {
         let (_, shard) = write_and_stop(&env, 3).await;
         let bytes = shard.partition.active().bytes();
         let other = "version: 0\ntopic_id: AAAAAAAAAAAAAAAAAAAAAQ";
@@ -184,15 +176,12 @@ fn directory_of_another_topic_id_is_quarantined() {
             .join(stray)
             .join("00000000000000000000.log");
         assert_eq!(file_bytes(&env, &log).await.len() as u64, bytes);
-    };
-    sim.run(test).expect("ends");
+    });
 }
 
 #[test]
 fn leftover_files_are_removed() {
-    let sim = Sim::new(5);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(5, async move |env| {
         write_and_stop(&env, 3).await;
         let dir = partition_dir();
         let leftovers = [
@@ -210,8 +199,7 @@ fn leftover_files_are_removed() {
         let found = file_names(&env, &dir).await;
         assert!(leftovers.iter().all(|name| !found.contains(&(*name).to_owned())), "{found:?}");
         assert!(found.contains(&"notes.txt".to_owned()));
-    };
-    sim.run(test).expect("ends");
+    });
 }
 
 /// Position, base offset and size of each batch in the active segment.
@@ -227,9 +215,7 @@ fn active_batches(shard: &TestShard, model: &Model) -> Vec<(u64, i64, usize)> {
 
 #[test]
 fn torn_tail_is_truncated_and_corrupt_flushed_records_are_not() {
-    let sim = Sim::new(6);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(6, async move |env| {
         let (model, shard) = write_and_stop(&env, 60).await;
         let model = model.borrow();
         let batches = active_batches(&shard, &model);
@@ -275,15 +261,12 @@ fn torn_tail_is_truncated_and_corrupt_flushed_records_are_not() {
         let recovered = reopen(&env, flushed_to(offset), Vec::new()).await.unwrap();
         assert_eq!(recovered.active.next_offset, offset);
         assert_eq!(file_bytes(&env, &path).await.len() as u64, at);
-    };
-    sim.run(test).expect("ends");
+    });
 }
 
 #[test]
 fn corrupt_sealed_segment_is_never_truncated() {
-    let sim = Sim::new(7);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(7, async move |env| {
         let (_, shard) = write_and_stop(&env, 700).await;
         let sealed = shard.partition.sealed().to_vec();
         let path = log_path(sealed[0].base_offset);
@@ -298,15 +281,12 @@ fn corrupt_sealed_segment_is_never_truncated() {
         assert_eq!((storage.corrupt_ranges(), recovered.unrecoverable_tail), (1, None));
         assert_eq!(recovered.active.next_offset, shard.partition.offsets.log_end());
         assert!(file_bytes(&env, &path).await == before);
-    };
-    sim.run(test).expect("ends");
+    });
 }
 
 #[test]
 fn segments_are_recreated_from_the_wal() {
-    let sim = Sim::new(8);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(8, async move |env| {
         let (model, shard) = write_and_stop(&env, 600).await;
         let model = model.borrow();
         let bases: Vec<i64> = shard
@@ -353,15 +333,12 @@ fn segments_are_recreated_from_the_wal() {
         let recovered = reopen(&env, settings(false), redo).await.unwrap();
         assert_eq!(recovered.log_start_offset, first);
         assert_eq!(recovered.active.next_offset, model.end_offset());
-    };
-    sim.run(test).expect("ends");
+    });
 }
 
 #[test]
 fn deleted_segments_stay_readable_until_the_delay_ends() {
-    let sim = Sim::new(13);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(13, async move |env| {
         let (model, shard) = write_and_stop(&env, 700).await;
         let sealed = shard.partition.sealed().to_vec();
         let storage = Storage::new(env.clone(), settings(false));
@@ -404,8 +381,7 @@ fn deleted_segments_stay_readable_until_the_delay_ends() {
         let found = file_names(&env, &partition_dir()).await;
         assert!(found.iter().all(|name| !name.starts_with("00000000000000000000.")), "{found:?}");
         assert_eq!(storage.open_files(), 0);
-    };
-    sim.run(test).expect("ends");
+    });
 }
 
 /// Segments are deleted in order, even by two deletions in quick succession, so that a killed process leaves

@@ -6,17 +6,14 @@ use millrace_base::limits::REMOVAL_STEP_BYTES;
 use millrace_engine::shard::event::Job;
 use millrace_engine::storage::Storage;
 use millrace_formats::types::Nanos;
-use millrace_io::sim::Sim;
 use millrace_io::{File, OpenMode};
 
-use crate::jobs::test_shard::{LOG_DIR, file_names, partition_dir, settings};
+use crate::jobs::test_shard::{LOG_DIR, file_names, partition_dir, settings, simulate};
 
 /// The disk may stall while it frees the blocks of a file, so it must not free many at a time.
 #[test]
 fn large_files_are_removed_in_steps() {
-    let sim = Sim::new(16);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(16, async move |env| {
         env.create_dir(&partition_dir()).await.unwrap();
         let path = partition_dir().join("00000000000000000000.log");
         let file = env.open(&path, OpenMode::CreateNew).await.unwrap();
@@ -36,6 +33,5 @@ fn large_files_are_removed_in_steps() {
         env.sleep_until(env.now().plus_ms(1_000)).await;
         let dirs = file_names(&env, Path::new(LOG_DIR)).await;
         assert!(!dirs.iter().any(|name| name.starts_with("orders-0")), "{dirs:?}");
-    };
-    sim.run(test).expect("ends");
+    });
 }

@@ -15,11 +15,10 @@ use millrace_formats::record::batches::RecordBatches;
 use millrace_formats::record::builder::{BatchOptions, single_record};
 use millrace_formats::types::{Generation, Offset};
 use millrace_io::Env;
-use millrace_io::sim::Sim;
 
 use crate::jobs::corruption::log_name;
 use crate::jobs::test_shard::{
-    LOG_DIR, PARTITION, TestShard, clock, file_bytes, partition_dir, run_job, settings,
+    LOG_DIR, PARTITION, TestShard, clock, file_bytes, partition_dir, run_job, settings, simulate,
 };
 
 const WRITTEN: &[u8] = include_bytes!("../fixtures/old-formats/written.segment");
@@ -119,9 +118,7 @@ fn old_messages_are_decoded_as_kafka_does() {
 
 #[test]
 fn old_messages_are_served_searched_and_truncated_after_any_stop() {
-    let sim = Sim::new(1);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(1, async move |env| {
         install(&env, KAFKA, &[(0, WRITTEN)]).await;
         for was_clean in [false, true, false] {
             let mut shard = start(&env, was_clean).await;
@@ -144,15 +141,12 @@ fn old_messages_are_served_searched_and_truncated_after_any_stop() {
         }
         // The second wrapper is removed as a whole.
         assert_eq!(shard.truncate(records[4].0).await.unwrap(), records[2].0 + 1);
-    };
-    sim.run(test).expect("ends");
+    });
 }
 
 #[test]
 fn follower_copies_old_messages_through_the_wal() {
-    let sim = Sim::new(2);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(2, async move |env| {
         install(&env, OURS, &[]).await;
         let metadata = PartitionMetadata {
             is_compacted: true,
@@ -169,15 +163,12 @@ fn follower_copies_old_messages_through_the_wal() {
         shard.wait_until_idle().await;
         check_served(&start(&env, false).await).await;
         assert!(file_bytes(&env, &partition_dir().join(log_name(0))).await.starts_with(WRITTEN));
-    };
-    sim.run(test).expect("ends");
+    });
 }
 
 #[test]
 fn old_messages_are_scrubbed_and_compacted_as_kafka_does() {
-    let sim = Sim::new(3);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(3, async move |env| {
         install(&env, KAFKA, &[(0, WRITTEN), (1_000, &[])]).await;
         let mut shard = start(&env, false).await;
         let (segments, epochs) =
@@ -195,8 +186,7 @@ fn old_messages_are_scrubbed_and_compacted_as_kafka_does() {
             headers.map(|header| BatchHeader { crc: 0, batch_length: 0, ..header }).collect()
         };
         assert_eq!(headers(&ours), headers(CLEANED));
-    };
-    sim.run(test).expect("ends");
+    });
 }
 
 fn batches(offsets: &[Offset]) -> Vec<u8> {
@@ -220,9 +210,7 @@ async fn first_offsets(env: &Env, offsets: &[Offset]) -> Vec<Option<Offset>> {
 
 #[test]
 fn gaps_of_kafka_are_valid_and_a_segment_that_is_lost_later_is_not() {
-    let sim = Sim::new(4);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(4, async move |env| {
         let segments = [
             (0, &batches(&[2, 3, 7])[..]),
             (10, &[]),
@@ -245,57 +233,45 @@ fn gaps_of_kafka_are_valid_and_a_segment_that_is_lost_later_is_not() {
             .await
             .unwrap();
         assert_eq!(first_offsets(&env, &[37]).await, [Some(40)]);
-    };
-    sim.run(test).expect("ends");
+    });
 }
 
 #[test]
 fn index_without_its_segment_proves_a_loss_in_a_log_of_kafka() {
-    let sim = Sim::new(5);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(5, async move |env| {
         install(&env, KAFKA, &[(0, &batches(&[0, 1])), (4, &batches(&[4]))]).await;
         put(&env, &log_name(2).replace(".log", ".index"), &[]).await;
         for _ in 0..2 {
             assert_eq!(first_offsets(&env, &[1, 2, 4]).await, [Some(1), None, Some(4)]);
         }
-    };
-    sim.run(test).expect("ends");
+    });
 }
 
 #[test]
 fn raised_offset_between_gaps_loses_only_its_batch() {
-    let sim = Sim::new(6);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(6, async move |env| {
         install(&env, KAFKA, &[(0, &batches(&[2, 5 + 64, 8, 12]))]).await;
         assert_eq!(first_offsets(&env, &[0, 5, 8, 9]).await, [Some(2), None, Some(8), Some(12)]);
-    };
-    sim.run(test).expect("ends");
+    });
 }
 
 #[test]
 fn segment_whose_offsets_overflow_its_index_is_served() {
     const FAR: Offset = 5_000_000_000;
-    let sim = Sim::new(7);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(7, async move |env| {
         let segments = [(0, &batches(&[0, FAR, FAR + 1])[..]), (FAR + 2, &batches(&[FAR + 2]))];
         install(&env, KAFKA, &segments).await;
         for _ in 0..2 {
             let found = first_offsets(&env, &[0, 1, FAR + 1, FAR + 2]).await;
             assert_eq!(found, [0, FAR, FAR + 1, FAR + 2].map(Some));
         }
-    };
-    sim.run(test).expect("ends");
+    });
 }
 
 /// Older versions of Kafka made one entry for all batches of an append: the position of the first, and the offset of the last.
 #[test]
 fn index_entry_for_several_batches_is_valid_in_the_active_segment() {
-    let sim = Sim::new(8);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(8, async move |env| {
         install(&env, KAFKA, &[(0, &batches(&[0, 1, 2, 3, 4]))]).await;
         start(&env, false).await.stop_cleanly().await;
         let entry = [3, batches(&[0]).len() as u32].map(u32::to_be_bytes).concat();
@@ -305,6 +281,5 @@ fn index_entry_for_several_batches_is_valid_in_the_active_segment() {
         for offset in (0..5).rev() {
             assert_eq!(fetch(&shard, offset, 1).await, Some(batches(&[offset])));
         }
-    };
-    sim.run(test).expect("ends");
+    });
 }

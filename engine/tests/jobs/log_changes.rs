@@ -17,6 +17,7 @@ use millrace_io::sim::{Fault, FaultRule, Sim};
 use crate::jobs::crashes::check_recovered_log;
 use crate::jobs::test_shard::{
     COMPACTED_SEGMENT_BYTES, Model, TestShard, batch_of_keys, file_names, partition_dir, settings,
+    simulate,
 };
 
 const SEGMENT_BYTES: i32 = 20_000;
@@ -306,9 +307,7 @@ fn replacing_segments_is_atomic_when_any_disk_operation_fails() {
 /// Kafka names complete segments of a compaction `.swap` before it removes the old ones.
 #[test]
 fn interrupted_compactions_of_kafka_are_completed() {
-    let sim = Sim::new(22);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(22, async move |env| {
         let model = SharedModel::default();
         let shard = write_log(env.clone(), Rc::clone(&model), COMPACTED_SEGMENT_BYTES).await;
         let expected = Expected::new(&shard, &COMPACT_SEGMENTS);
@@ -341,6 +340,5 @@ fn interrupted_compactions_of_kafka_are_completed() {
         assert!(expected.check(env.clone(), COMPACT_SEGMENTS).await.0);
         let found = file_names(&env, &dir).await;
         assert!(found.iter().all(|name| !name.ends_with(".swap")), "{found:?}");
-    };
-    sim.run(test).expect("ends");
+    });
 }

@@ -18,7 +18,7 @@ use millrace_io::Env;
 use millrace_io::sim::{Fault, FaultRule, OpKind, Sim};
 
 use crate::jobs::test_shard::{
-    Model, TestShard, batch, open_job, partition_dir, run_job, settings, split_batches,
+    Model, TestShard, batch, open_job, partition_dir, run_job, settings, simulate, split_batches,
 };
 
 const SEGMENT_BYTES: i32 = 3_000_000;
@@ -70,9 +70,7 @@ fn check_read(model: &Model, offset: Offset, limit: Offset, bytes_max: usize, go
 #[test]
 fn reads_return_whole_batches_from_any_offset() {
     for seed in 0..4 {
-        let sim = Sim::new(seed);
-        let env = sim.env(0);
-        let test = async move {
+        simulate(seed, async move |env| {
             let model = Rc::new(RefCell::new(Model::default()));
             let sizes = random_sizes(&env, 200);
             let shard = write_log(&env, &model, &sizes).await;
@@ -117,16 +115,13 @@ fn reads_return_whole_batches_from_any_offset() {
                     other => panic!("{other:?}"),
                 }
             }
-        };
-        sim.run(test).expect("ends");
+        });
     }
 }
 
 #[test]
 fn sequential_reads_use_read_ahead() {
-    let sim = Sim::new(5);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(5, async move |env| {
         let model = Rc::new(RefCell::new(Model::default()));
         let sizes: Vec<usize> = (0..600).map(|i| 10_000 + i % 3_000).collect();
         let shard = write_log(&env, &model, &sizes).await;
@@ -140,15 +135,12 @@ fn sequential_reads_use_read_ahead() {
         let segments = shard.partition.sealed().len() as u64 + 1;
         // Read-ahead starts with the second read of a segment, so the first two cannot use it.
         assert!(shard.storage.read_ahead_hits() + 2 * segments >= reads, "of {reads}");
-    };
-    sim.run(test).expect("ends");
+    });
 }
 
 #[test]
 fn read_ahead_for_small_fetches_is_small() {
-    let sim = Sim::new(5);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(5, async move |env| {
         let model = Rc::new(RefCell::new(Model::default()));
         let shard = write_log(&env, &model, &[10_000; 200]).await;
         let (before, mut offset) = (env.pool().used_bytes(), 0);
@@ -158,15 +150,12 @@ fn read_ahead_for_small_fetches_is_small() {
         assert!(shard.storage.read_ahead_hits() > 0);
         let held = env.pool().used_bytes().saturating_sub(before);
         assert!(held <= 4 * 128 * 1024, "{held}");
-    };
-    sim.run(test).expect("ends");
+    });
 }
 
 #[test]
 fn segments_with_missing_or_corrupt_index_are_readable() {
-    let sim = Sim::new(9);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(9, async move |env| {
         let model = Rc::new(RefCell::new(Model::default()));
         let sizes = random_sizes(&env, 150);
         let shard = write_log(&env, &model, &sizes).await;
@@ -195,15 +184,12 @@ fn segments_with_missing_or_corrupt_index_are_readable() {
         assert_eq!(bounds(&recovered.sealed), bounds(&sealed));
         assert!(env.read_file(&index, 1 << 20).await.unwrap().len().is_multiple_of(8));
         assert!(env.read_file(&times, 1 << 20).await.unwrap().len().is_multiple_of(12));
-    };
-    sim.run(test).expect("ends");
+    });
 }
 
 #[test]
 fn corrupt_batch_is_not_returned_and_the_next_one_is() {
-    let sim = Sim::new(11);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(11, async move |env| {
         let model = Rc::new(RefCell::new(Model::default()));
         let shard =
             write_log(&env, &model, &[1_500_000, 1_000, 2_000, 900_000, 900_000, 900_000]).await;
@@ -243,8 +229,7 @@ fn corrupt_batch_is_not_returned_and_the_next_one_is() {
             assert!(has_failed, "{at} {corrupt:?}");
             crate::jobs::test_shard::overwrite(&env, &path, at, &before).await;
         }
-    };
-    sim.run(test).expect("ends");
+    });
 }
 
 #[test]
@@ -309,9 +294,7 @@ async fn search(shard: &TestShard, timestamp: i64) -> Option<OffsetAndTimestamp>
 
 #[test]
 fn search_finds_the_first_record_with_a_timestamp() {
-    let sim = Sim::new(21);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(21, async move |env| {
         let model = Rc::new(RefCell::new(Model::default()));
         let sizes = random_sizes(&env, 200);
         let mut shard = write_log(&env, &model, &sizes).await;
@@ -354,15 +337,12 @@ fn search_finds_the_first_record_with_a_timestamp() {
         let job = Job::Search { query: 1, slot: 0, dir, on_disk, in_memory: Vec::new(), target };
         let done = run_job(&shard.storage, job).await.pop();
         assert!(matches!(done, Some(Event::SearchDone { result: Ok(None), .. })));
-    };
-    sim.run(test).expect("ends");
+    });
 }
 
 #[test]
 fn coordinator_log_is_read_as_a_whole() {
-    let sim = Sim::new(31);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(31, async move |env| {
         let model = Rc::new(RefCell::new(Model::default()));
         let sizes = random_sizes(&env, 200);
         let shard = write_log(&env, &model, &sizes).await;
@@ -403,6 +383,5 @@ fn coordinator_log_is_read_as_a_whole() {
         crate::jobs::test_shard::overwrite(&env, &path, 100, b"?").await;
         let last = run_job(&shard.storage, job(segments)).await.pop();
         assert!(matches!(last, Some(Event::CoordinatorLogRead { result: Err(_), .. })));
-    };
-    sim.run(test).expect("ends");
+    });
 }

@@ -3,17 +3,13 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use millrace_io::sim::Sim;
-
-use crate::jobs::test_shard::{Model, TestShard, batch, settings};
+use crate::jobs::test_shard::{Model, TestShard, batch, settings, simulate};
 
 const SEGMENT_BYTES: i32 = 20_000;
 
 #[test]
 fn age_of_segment_files_survives_restarts() {
-    let sim = Sim::new(9);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(9, async move |env| {
         let model = Rc::new(RefCell::new(Model::default()));
         let start = |was_clean| {
             TestShard::start(env.clone(), settings(was_clean), Rc::clone(&model), 1, SEGMENT_BYTES)
@@ -34,6 +30,5 @@ fn age_of_segment_files_survives_restarts() {
                 assert!((began..=stopped).contains(&modified_ms), "{modified_ms}");
             }
         }
-    };
-    sim.run(test).expect("ends");
+    });
 }

@@ -3,11 +3,10 @@
 use bytes::Bytes;
 use millrace_engine::shard::event::{Event, Job, ScrubLog, ScrubSummary};
 use millrace_engine::storage::Storage;
-use millrace_io::sim::Sim;
 use millrace_io::temporary_path;
 
 use crate::jobs::corruption::{WrittenLog, with_flipped_bit};
-use crate::jobs::test_shard::{file_bytes, partition_dir, run_job, settings};
+use crate::jobs::test_shard::{file_bytes, partition_dir, run_job, settings, simulate};
 
 impl WrittenLog {
     /// Runs the scrub once. Returns its summary and the number of corrupt ranges.
@@ -27,9 +26,7 @@ impl WrittenLog {
 
 #[test]
 fn scrub_finds_every_flipped_bit() {
-    let sim = Sim::new(6);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(6, async move |env| {
         let written = WrittenLog::new(&env, 300).await;
         let begin = env.now();
         assert_eq!(written.scrub().await.1, 0);
@@ -60,16 +57,13 @@ fn scrub_finds_every_flipped_bit() {
                 assert_eq!(written.scrub().await.0.indexes, 0, "bit {bit} of {name}");
             }
         }
-    };
-    sim.run(test).expect("ends");
+    });
 }
 
 /// The job that seals the segment would fail without its file, and take the log directory offline.
 #[test]
 fn rebuilding_an_index_keeps_the_temporary_file_of_another_job() {
-    let sim = Sim::new(6);
-    let env = sim.env(0);
-    let test = async move {
+    simulate(6, async move |env| {
         let written = WrittenLog::new(&env, 300).await;
         let name = format!("{:020}.index", 0);
         written.restore_files(&name, Some(&with_flipped_bit(&written.disk_image[&name], 0))).await;
@@ -77,6 +71,5 @@ fn rebuilding_an_index_keeps_the_temporary_file_of_another_job() {
         env.write_file_atomically(&temporary, Bytes::from_static(b"sealing")).await.unwrap();
         assert_eq!(written.scrub().await.0.indexes, 1);
         assert_eq!(file_bytes(&env, &temporary).await, b"sealing");
-    };
-    sim.run(test).expect("ends");
+    });
 }

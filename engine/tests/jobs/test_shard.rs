@@ -32,6 +32,7 @@ use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
 use millrace_formats::record::layout::HEADER_BYTES;
 use millrace_formats::types::{Offset, TopicPartition, Uuid};
 use millrace_io::memory::align_up;
+use millrace_io::sim::Sim;
 use millrace_io::{Env, File, OpenMode};
 use millrace_metadata::cleaner_settings::CleanerLimits;
 use millrace_metadata::topic_config::TopicConfig;
@@ -549,4 +550,10 @@ pub async fn file_names(env: &Env, dir: &Path) -> Vec<String> {
 
 pub fn wal_file_path(file: WalFileId) -> PathBuf {
     Path::new(LOG_DIR).join(wal_file_name(0, file))
+}
+
+/// Runs a test to its end on a new simulated machine.
+pub fn simulate(seed: u64, test: impl AsyncFnOnce(Env) + 'static) {
+    let sim = Sim::new(seed);
+    sim.run(test(sim.env(0))).expect("ends");
 }

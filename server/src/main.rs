@@ -1,14 +1,47 @@
 //! The millrace broker.
 
+use std::alloc::{GlobalAlloc, Layout};
 use std::process::ExitCode;
 
 use millrace::cli::Cli;
 use millrace::config::resource_limits::ResourceLimits;
 use millrace::launch;
 use millrace_io::memory;
+use mimalloc::MiMalloc;
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: Allocator = Allocator;
+
+/// Unlike [`MiMalloc`], asks for an alignment only if `malloc` does not guarantee it. That takes about half the instructions.
+struct Allocator;
+
+#[expect(unsafe_code, reason = "the allocator is written in C")]
+// SAFETY: all blocks come from mimalloc, which frees and resizes them whichever function has allocated them.
+unsafe impl GlobalAlloc for Allocator {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        if layout.align() <= layout.size().min(16) {
+            // SAFETY: as in C, a block is aligned for every type of up to 16 bytes that fits into it.
+            return unsafe { libmimalloc_sys::mi_malloc(layout.size()) }.cast();
+        }
+        // SAFETY: the contract is the same.
+        unsafe { MiMalloc.alloc(layout) }
+    }
+
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: the contract is the same.
+        unsafe { MiMalloc.alloc_zeroed(layout) }
+    }
+
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        // SAFETY: the contract is the same.
+        unsafe { MiMalloc.realloc(block, layout, size) }
+    }
+
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        // SAFETY: the contract is the same.
+        unsafe { MiMalloc.dealloc(block, layout) }
+    }
+}
 
 /// Makes the allocator return freed memory of the calling thread to the operating system.
 #[expect(unsafe_code, reason = "the allocator is written in C")]

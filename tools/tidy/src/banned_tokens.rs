@@ -90,7 +90,7 @@ pub const BANS: &[BannedTokens] = &[
             ("bench/src/sys/", "safe wrappers of system calls"),
             (
                 "server/src/main.rs",
-                "a hint to the allocator: docs/internals/decisions/0017-release-idle-memory.md",
+                "the calls of the allocator: docs/internals/decisions/0017-release-idle-memory.md",
             ),
             FLOOR,
         ],

@@ -55,7 +55,7 @@ def failed_build(context: Context) -> None:
 def parts(context: Context) -> None:
     problems = suites.problems(CHECKS)
     expect(not problems, "tools/interop/suites.py: " + "; ".join(problems))
-    for name in ("in no part", "packages: cargo in two parts on x86_64"):
+    for name in ("in no part", "packages: cargo package in two parts on x86_64"):
         expect(suites.problems([*CHECKS, Check(name, parts, long=True)]), f"not detected: {name}")
     table = steps.long_parts()
     missing = set(steps.STEPS).difference(*table.values(), ["provision", "build", "programs"])

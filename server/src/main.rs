@@ -12,7 +12,7 @@ use mimalloc::MiMalloc;
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator;
 
-/// Unlike [`MiMalloc`], asks for an alignment only if `malloc` does not guarantee it. That takes about half the instructions.
+/// Unlike [`MiMalloc`], asks for an alignment only if `malloc` does not guarantee it. That takes fewer instructions.
 struct Allocator;
 
 #[expect(unsafe_code, reason = "the allocator is written in C")]

@@ -74,7 +74,10 @@ fn execute(args: Vec<OsString>) -> Result<ExitCode, CommandError> {
     let line = command_line::translate(BENCH, args, &mut std::io::stderr());
     match Cli::parse_from(&line).command {
         Command::Run(args) => args.execute(),
-        Command::Compare(ref args) if let Some(counts) = &args.shards => {
+        Command::Compare(ref args)
+            if let Some(counts) = &args.shards
+                && !args.headline =>
+        {
             cli::table::sweep::execute(args, counts, &line[2..], &Cli::command())
         }
         Command::Compare(args) if args.has_scenarios() => {

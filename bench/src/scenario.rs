@@ -27,7 +27,7 @@ scenarios! {
     "ext4", "xfs", "replay-producers",
     "two-shards", "small-shards", "cloud-shards", "cloud-shards-16", "cloud-shards-max", "cloud-shards-16-max",
     "pacing", "acls", "greedy-client", "console-closed", "console-open",
-    "keyed-small", "partitions-1000", "catch-up", "retention", "slow-consumer", "console-pages",
+    "keyed-small", "partitions-1000", "catch-up", "replay-repeated", "retention", "slow-consumer", "console-pages",
     "shards", "wide-app", "wide-tail", "wide-replay",
     "kill", "disk-full", "soak",
 }

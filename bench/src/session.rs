@@ -24,7 +24,7 @@ use crate::sys;
 use crate::target::durability;
 use crate::terminal;
 use crate::wire;
-use crate::wire::end_offsets::EndOffsets;
+use crate::wire::cluster_offsets::ClusterOffsets;
 use crate::workload::{Prefilled, ReadFrom, Workload};
 
 #[derive(Debug, thiserror::Error)]
@@ -149,7 +149,8 @@ impl Session<'_> {
         } else {
             ProcessSample::read_all(writing_pids).map(|sample| sample.written_bytes)
         };
-        let offsets = self.is_shared.then(|| EndOffsets::read(&target.bootstrap).ok()).flatten();
+        let offsets =
+            self.is_shared.then(|| ClusterOffsets::ends(&target.bootstrap).ok()).flatten();
         let start_greedy = |quota| GreedyClient::start(target, quota, self.load.total_duration());
         let greedy_client = self.load.greedy_client.map(start_greedy).transpose()?;
         let run =

@@ -71,6 +71,12 @@ pub fn limit(writes: &[FlushedWrites]) -> f64 {
     writes.iter().map(|writes| writes.bytes_per_s).fold(0.0, f64::max)
 }
 
+/// Measures the [`limit`] of the fastest patterns.
+pub fn measure_limit(directory: &Path, duration: Duration) -> io::Result<f64> {
+    let run = |pattern| measure(directory, pattern, duration);
+    Ok(limit(&fastest_patterns().into_iter().map(run).collect::<io::Result<Vec<_>>>()?))
+}
+
 /// Overwrites blocks that were written before, as recycled files of a write-ahead log are.
 pub fn measure(
     directory: &Path,

@@ -403,6 +403,11 @@ impl LoadArgs {
         }
     }
 
+    /// The record values that `--rate` produces. `None` for a closed loop.
+    pub fn bytes_per_second(&self) -> Option<f64> {
+        Some(self.records_per_second(self.rate)? * self.record_size.mean())
+    }
+
     /// Empty for a closed loop.
     fn rate_steps(&self) -> Vec<RateStep> {
         let step = |rate: Rate, time: Duration| {

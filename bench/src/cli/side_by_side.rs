@@ -109,13 +109,10 @@ impl SideBySideArgs {
         if let Some(limited) = target.disk_limit() {
             return Ok(limited.limit.bytes_per_s as f64);
         }
-        let directory = self.start.directory();
-        let measure =
-            |pattern| flushed_writes::measure(directory, pattern, baseline::QUICK_DURATION);
-        let measured: Result<Vec<_>, _> =
-            flushed_writes::fastest_patterns().into_iter().map(measure).collect();
+        let measured =
+            flushed_writes::measure_limit(self.start.directory(), baseline::QUICK_DURATION);
         await_idle_disks();
-        Ok(flushed_writes::limit(&measured.map_err(io_error("cannot measure the disk"))?))
+        measured.map_err(io_error("cannot measure the disk"))
     }
 
     /// What the disk of a broker can append to new blocks and flush, with this many bytes in flight. `None` for a limited disk.

@@ -1,12 +1,12 @@
 //! Counts the records that other clients write to the target during a run.
 
 use crate::client::outcome::RunOutcome;
-use crate::wire::end_offsets::EndOffsets;
+use crate::wire::cluster_offsets::ClusterOffsets;
 
 /// `before` was read before the run, which wrote to `topic`. `None` if the offsets cannot be read.
 pub fn count_records(
     bootstrap: &str,
-    before: &EndOffsets,
+    before: &ClusterOffsets,
     topic: &str,
     outcome: &RunOutcome,
 ) -> Option<u64> {
@@ -14,7 +14,7 @@ pub fn count_records(
     if outcome.abort_reason.is_some() {
         return None;
     }
-    let after = EndOffsets::read(bootstrap).ok()?;
+    let after = ClusterOffsets::ends(bootstrap).ok()?;
     let elsewhere = after.growth_since(before, |name| name != topic);
     // A request that failed or was repeated may have appended records that the run did not count.
     if outcome.recorder.error_count() > 0 || outcome.reconnects > 0 {

@@ -60,10 +60,15 @@ pub fn render_sweep(sweep: &Sweep) -> Result<String, serde_json::Error> {
     render(title, &serde_json::json!({ "title": title, "sweep": sweep, "figures": FIGURES }))
 }
 
+/// For the content of an element.
+pub fn escape(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;")
+}
+
 fn render(title: &str, data: &impl Serialize) -> Result<String, serde_json::Error> {
     // `</script` would end the script element, and `<!--` would start a comment.
     let data = serde_json::to_string(data)?.replace('<', "\\u003c");
-    let title = title.replace('&', "&amp;").replace('<', "&lt;");
+    let title = escape(title);
     Ok(format!(
         "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n<meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n<meta name=\"color-scheme\" content=\"light dark\">\n<title>{title}</title>\n<style>\n{STYLE}</style>\n</head>\n<body>\n<main id=\"page\"><noscript>This page draws its charts with JavaScript; the measurements are in result.json.</noscript></main>\n<script id=\"data\" type=\"application/json\">{data}</script>\n<script>\n\"use strict\";\n{}\n</script>\n</body>\n</html>\n",
         SCRIPT.join("\n")

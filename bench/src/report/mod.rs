@@ -6,6 +6,7 @@ pub mod disk_limits;
 pub mod figures;
 pub mod html;
 pub mod live;
+pub mod ratio_chart;
 pub mod save;
 pub mod scenario_table;
 mod stage_text;

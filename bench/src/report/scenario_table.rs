@@ -17,6 +17,8 @@ const CONSTANT_RATE_TOLERANCE: f64 = 0.02;
 const POSTPONED_PARTITION_BYTES: f64 = 1024.0 * 1024.0;
 const LATENCY_TITLE: &str = "p99, ms";
 const WRITTEN_TITLE: &str = "written";
+/// A headline row with shorter runs has a caveat.
+const SUSTAINED_S_MIN: f64 = 30.0;
 /// Longer reasons are shortened. Standard error has the whole text.
 const REASON_CHARS_MAX: usize = 200;
 
@@ -33,9 +35,59 @@ pub struct RowResults {
     /// Whether the second side is a variant of the first one.
     pub has_variant: bool,
     pub shows_overhead: bool,
+    pub is_headline: bool,
+    /// How the sides have departed from the steady state.
+    pub departures: Vec<String>,
+    pub limit: Option<MachineLimit>,
+}
+
+/// The throughput of the machine without a broker.
+pub struct MachineLimit {
+    pub name: &'static str,
+    pub bytes_per_s: f64,
+    /// How often each byte of the load counts, because all replicas share the disk.
+    pub copies: i16,
+}
+
+/// What a ratio says about the first side.
+#[derive(Clone, Copy)]
+pub enum RatioVerdict {
+    /// Both sides have sustained a constant rate.
+    Fixed,
+    /// The confidence interval contains 1.
+    Level,
+    Better,
+    Worse,
+}
+
+impl RatioVerdict {
+    pub fn of(Ratio { ratio, low, high }: Ratio, more_is_better: bool, is_constant: bool) -> Self {
+        if is_constant && (ratio - 1.0).abs() <= CONSTANT_RATE_TOLERANCE {
+            Self::Fixed
+        } else if low <= 1.0 && 1.0 <= high {
+            Self::Level
+        } else if (ratio > 1.0) == more_is_better {
+            Self::Better
+        } else {
+            Self::Worse
+        }
+    }
 }
 
 impl RowResults {
+    pub fn judge(&self, column: &Column) -> Option<(Ratio, RatioVerdict)> {
+        let ratio = stats::ratio(&self.pairs(column.read)).filter(|_| self.shows(column))?;
+        Some((ratio, RatioVerdict::of(ratio, column.more_is_better, self.is_constant(column))))
+    }
+
+    fn shows(&self, column: &Column) -> bool {
+        !self.is_footprint_only && (!self.is_latency_only || column.title == LATENCY_TITLE)
+    }
+
+    fn is_constant(&self, column: &Column) -> bool {
+        column.more_is_better && self.runs[0].iter().all(has_constant_rate)
+    }
+
     /// A figure of each pair of runs that has it on both sides.
     fn pairs(&self, read: impl Fn(&RunResult) -> Option<f64>) -> Vec<(f64, f64)> {
         let [first, second] = &self.runs;
@@ -51,13 +103,13 @@ impl RowResults {
     }
 }
 
-struct Column {
+pub struct Column {
     title: &'static str,
-    more_is_better: bool,
+    pub more_is_better: bool,
     read: fn(&RunResult) -> Option<f64>,
 }
 
-const COLUMNS: [Column; 4] = [
+pub const COLUMNS: [Column; 4] = [
     Column { title: "MB/s", more_is_better: true, read: |run| Some(throughput(run)? / 1e6) },
     Column { title: "CPU, s/GB", more_is_better: false, read: cpu_s_per_gb },
     Column { title: LATENCY_TITLE, more_is_better: false, read: p99_ms },
@@ -122,10 +174,10 @@ pub fn format_run(run: &RunResult) -> String {
 }
 
 fn cell(column: &Column, results: &RowResults) -> String {
-    if results.is_footprint_only || (results.is_latency_only && column.title != LATENCY_TITLE) {
+    if !results.shows(column) {
         return String::new();
     }
-    let is_constant = column.more_is_better && results.runs[0].iter().all(has_constant_rate);
+    let is_constant = results.is_constant(column);
     let pairs = results.pairs(column.read);
     let is_awaited = column.title == WRITTEN_TITLE
         && results.runs[0].iter().any(|run| run.broker.writes_awaited);
@@ -144,16 +196,13 @@ fn without_first(pairs: &[(f64, f64)]) -> &[(f64, f64)] {
 fn format_pairs(pairs: &[(f64, f64)], more_is_better: bool, is_constant: bool) -> String {
     let own: Vec<f64> = pairs.iter().map(|pair| pair.0).collect();
     let Some(median) = stats::median(&own).map(number) else { return String::new() };
-    let Some(Ratio { ratio, low, high }) = stats::ratio(pairs) else { return median };
-    let shown = number(ratio);
-    if is_constant && (ratio - 1.0).abs() <= CONSTANT_RATE_TOLERANCE {
-        format!("{median} (fixed)")
-    } else if low <= 1.0 && 1.0 <= high {
-        format!("{median} ({shown}, level)")
-    } else if (ratio > 1.0) == more_is_better {
-        format!("{median} ({shown})")
-    } else {
-        format!("**{median} ({shown})**")
+    let Some(ratio) = stats::ratio(pairs) else { return median };
+    let shown = number(ratio.ratio);
+    match RatioVerdict::of(ratio, more_is_better, is_constant) {
+        RatioVerdict::Fixed => format!("{median} (fixed)"),
+        RatioVerdict::Level => format!("{median} ({shown}, level)"),
+        RatioVerdict::Better => format!("{median} ({shown})"),
+        RatioVerdict::Worse => format!("**{median} ({shown})**"),
     }
 }
 
@@ -162,7 +211,7 @@ fn median_note(results: &RowResults) -> Option<String> {
         let latency = &run.produce.as_ref()?.latency_us;
         (has_constant_rate(run) && latency.count > 0).then_some(latency.p50 / 1e3)
     });
-    (results.has_variant && !pairs.is_empty())
+    ((results.has_variant || results.is_headline) && !pairs.is_empty())
         .then(|| format!("p50, ms: {}", format_pairs(&pairs, false, false)))
 }
 
@@ -235,6 +284,25 @@ fn notes(results: &RowResults) -> String {
             own.partitions, own.crash_restart_s, other.crash_restart_s, own.stop_s, other.stop_s
         ));
     }
+    if let (Some(limit), Some(own)) = (&results.limit, median(throughput)) {
+        let share = own * f64::from(limit.copies) / limit.bytes_per_s;
+        notes.push(format!(
+            "{share:.2} of {} ({} MB/s)",
+            limit.name,
+            number(limit.bytes_per_s / 1e6)
+        ));
+    }
+    let mark = if results.is_headline { "† " } else { "" };
+    notes.extend(caveats(results).iter().map(|caveat| format!("{mark}{caveat}")));
+    notes.join("; ")
+}
+
+/// The reasons to doubt the figures of a row.
+pub fn caveats(RowResults { runs, departures, is_headline, .. }: &RowResults) -> Vec<String> {
+    let mut notes = departures.clone();
+    if *is_headline && runs.iter().flatten().any(|run| run.measured_s.round() < SUSTAINED_S_MIN) {
+        notes.push(format!("runs shorter than {SUSTAINED_S_MIN} s"));
+    }
     if runs.iter().any(|runs| 2 * runs.iter().filter(|run| run.client_limited).count() > runs.len())
     {
         notes.push("limited by the client".into());
@@ -243,7 +311,7 @@ fn notes(results: &RowResults) -> String {
     if errors != [0, 0] {
         notes.push(format!("{} errors against {}", errors[0], errors[1]));
     }
-    notes.join("; ")
+    notes
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -207,7 +208,19 @@ impl BrokerProcess {
 
     /// Whether a log directory still has a partition of a topic whose name starts with `prefix`.
     pub fn has_partitions(&self, prefix: &str) -> bool {
-        self.log_dir_entries().any(|entry| entry.file_name().to_string_lossy().starts_with(prefix))
+        self.partition_dirs(prefix).next().is_some()
+    }
+
+    /// The disk space of the topics whose names start with `prefix`, including files that await their removal.
+    pub fn topic_disk_bytes(&self, prefix: &str) -> u64 {
+        let files =
+            self.partition_dirs(prefix).flat_map(|entry| fs::read_dir(entry.path())).flatten();
+        files.filter_map(|file| Some(file.ok()?.metadata().ok()?.blocks() * 512)).sum()
+    }
+
+    fn partition_dirs(&self, prefix: &str) -> impl Iterator<Item = fs::DirEntry> {
+        self.log_dir_entries()
+            .filter(move |entry| entry.file_name().to_string_lossy().starts_with(prefix))
     }
 
     pub fn log_dir_entries(&self) -> impl Iterator<Item = fs::DirEntry> {

@@ -5,7 +5,7 @@
 //! refer to shared record data, and responses are decoded in place. The message types would allocate for each array and
 //! string.
 
-pub mod end_offsets;
+pub mod cluster_offsets;
 pub mod fetch;
 pub mod produce;
 pub mod reader;

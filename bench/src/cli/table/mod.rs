@@ -1,7 +1,9 @@
 //! `millrace-bench compare --all-scenarios`: a table with one comparison for each scenario.
 
+mod headline;
 mod row;
 mod side;
+mod steady_state;
 pub mod sweep;
 mod turns;
 
@@ -11,8 +13,10 @@ use std::process::ExitCode;
 use super::compare::{CompareArgs, INTERRUPTED_REASON};
 use crate::command_error::CommandError;
 use crate::exit_status::EXIT_INCOMPLETE;
+use crate::report::ratio_chart::RatioChart;
+use crate::report::save;
 use crate::report::scenario_table::{self, RowResults};
-use crate::target::start_error::StartError;
+use crate::target::start_error::{StartError, io_error};
 use crate::{sys, terminal};
 use row::{Row, SidePlan};
 use side::Side;
@@ -26,18 +30,32 @@ pub fn execute(
 ) -> Result<ExitCode, CommandError> {
     let targets = args.target_pair()?;
     turns::check_targets(&targets)?;
-    if args.out.is_some() {
-        let text =
-            "--scenario prints a table, and cannot be used with --out unless --shards is given";
+    if args.out.is_some() && !args.headline {
+        let text = "--scenario prints a table, and cannot be used with --out unless --shards or --headline is given";
         return Err(CommandError::usage(text));
     }
-    let rows = row::read_all(&args.scenario, &targets, flags, cli).map_err(StartError::Usage)?;
+    let rows = if args.headline {
+        headline::rows(args, &targets, flags, cli)
+    } else {
+        row::read_all(&args.scenario, &targets, flags, cli)
+    };
+    let rows = rows.map_err(StartError::Usage)?;
+    if args.shards.is_some() {
+        let cores = sys::thread_affinity().map_err(io_error("cannot read the CPU affinity"))?;
+        sweep::leave_cores_to_client(cores, args)?;
+    }
     let mut sides = [Side::new("a")?, Side::new("b")?];
     terminal::reserve_output();
+    args.out.as_deref().map_or(Ok(()), save::prepare_directory)?;
     let mut notes = Vec::new();
     let _memory_warmer = args.warm_memory(&mut notes)?;
     notes.iter().for_each(|note| terminal::print_line(&format!("note: {note}")));
-    scenario_table::header().iter().for_each(|line| terminal::print_output(line));
+    let (mut table, mut chart) = (String::new(), RatioChart::default());
+    let mut print = |line: &str| {
+        terminal::print_output(line);
+        table.extend([line, "\n"]);
+    };
+    scenario_table::header().iter().for_each(|line| print(line));
     let mut is_complete = true;
     for row in &rows {
         let measured = if sys::is_interrupted() {
@@ -45,12 +63,21 @@ pub fn execute(
         } else {
             measure(row, &mut sides)
         };
-        let reference = row.variant_title.clone().unwrap_or_else(|| targets[1].name());
         is_complete &= measured.is_ok();
-        terminal::print_output(&scenario_table::format_row(&row.title, &reference, &measured));
+        print(&scenario_table::format_row(&row.title, &row.reference, &measured));
+        chart.add(&row.title, &row.reference, measured.as_ref().ok());
     }
-    terminal::print_output("");
-    terminal::print_output(&scenario_table::legend(&targets[0].name()));
+    print("");
+    print(&scenario_table::legend(&targets[0].name()));
+    if let Some(directory) = &args.out {
+        for (name, text) in
+            [("headline.md", table), ("headline.svg", chart.render(&targets[0].name()))]
+        {
+            let path = directory.join(name);
+            save::write_file(&path, text.as_bytes())?;
+            terminal::print_line(&format!("wrote {}", path.display()));
+        }
+    }
     Ok(if is_complete { ExitCode::SUCCESS } else { ExitCode::from(EXIT_INCOMPLETE) })
 }
 
@@ -65,7 +92,7 @@ fn measure(row: &Row, sides: &mut [Side; 2]) -> Result<RowResults, String> {
 }
 
 fn measure_sides(
-    Row { title, variant_title, .. }: &Row,
+    Row { title, has_variant, .. }: &Row,
     plans: &[SidePlan; 2],
     sides: &mut [Side; 2],
 ) -> Result<RowResults, String> {
@@ -74,11 +101,23 @@ fn measure_sides(
     let mut results = RowResults {
         is_latency_only: plans[0].section.latency_only,
         is_footprint_only: plans[0].section.footprint_only,
-        has_variant: variant_title.is_some(),
+        has_variant: *has_variant,
+        is_headline: plans[0].args.headline,
         shows_overhead: plans[0].section.overhead,
         ..RowResults::default()
     };
     turns.measure(&mut results.runs)?;
+    if results.is_headline {
+        for (side, plan) in turns.sides.iter().zip(plans) {
+            results.departures.extend(side.departures.describe(&plan.target.name()));
+        }
+        match headline::machine_limit(&plans[0].args, &results.runs[0][0]) {
+            Ok(limit) => results.limit = limit.filter(|_| !sys::is_interrupted()),
+            Err(error) => terminal::print_error(&format!(
+                "warning: cannot measure the limit of the machine: {error}"
+            )),
+        }
+    }
     for (index, plan) in plans.iter().enumerate() {
         let Some(partitions) = plan.section.restarts else { break };
         turns.step(index, "restarting", |side| {

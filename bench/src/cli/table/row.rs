@@ -6,11 +6,13 @@ use std::num::NonZeroU16;
 use clap::Parser;
 use serde::Deserialize;
 
+use super::steady_state::Retention;
 use crate::cli::compare::CompareArgs;
 use crate::cli::scenario::find;
 use crate::cli::target::TargetSpec;
 use crate::cli::workload_file::{Invocation, to_flags};
 use crate::scenario::SCENARIOS;
+use crate::units::format;
 
 /// These override the flags of a scenario. The settings remove waits from the time between runs.
 const TABLE_FLAGS: [&str; 9] = [
@@ -59,8 +61,10 @@ struct RowCommandLine {
 
 pub struct Row {
     pub title: String,
-    /// Set if the first target is compared with itself.
-    pub variant_title: Option<String>,
+    /// The name of the second side.
+    pub reference: String,
+    /// Whether the first target is compared with itself.
+    pub has_variant: bool,
     /// Fails if the flags of the command line do not go with those of the scenario.
     pub sides: Result<[SidePlan; 2], String>,
 }
@@ -70,12 +74,22 @@ pub struct SidePlan {
     pub target: TargetSpec,
     pub args: CompareArgs,
     pub section: RowSection,
+    /// Set if the row measures the steady state.
+    pub retention: Option<Retention>,
 }
 
 impl SidePlan {
     pub fn has_wal_volume(&self) -> bool {
         self.section.wal_volume && matches!(self.target, TargetSpec::Millrace(_))
     }
+}
+
+pub fn shards_flag(shards: u16) -> String {
+    format!("--millrace-override=millrace.shards={shards}")
+}
+
+pub fn title_with_shards(title: &str, shards: u16) -> String {
+    format!("{title}, {}", format::count(shards.into(), "shard"))
 }
 
 /// Reads the scenarios `names`, or all that have a row. `flags` are those of the command line.
@@ -144,10 +158,11 @@ impl RowScenario {
         if self.section.all_cores {
             (args.start.broker_core, args.client_core) = (None, None);
         }
-        Ok(SidePlan { target: target.clone(), args, section: self.section.clone() })
+        let retention = args.headline.then(|| Retention::apply(&mut args.load, args.retention));
+        Ok(SidePlan { target: target.clone(), args, section: self.section.clone(), retention })
     }
 
-    fn to_row(&self, [first, second]: &[TargetSpec; 2]) -> Row {
+    pub fn to_row(&self, [first, second]: &[TargetSpec; 2]) -> Row {
         // Two builds are compared with each other in every row.
         let is_other_build = matches!(second, TargetSpec::Millrace(_)) && second != first;
         let variant = self.section.variant.as_ref().filter(|_| !is_other_build);
@@ -159,7 +174,8 @@ impl RowScenario {
         Row {
             sides: self.plan(0, first, &[]).and_then(|own| Ok([own, reference?])),
             title: self.title.clone(),
-            variant_title: variant.map(|variant| variant.title.clone()),
+            has_variant: variant.is_some(),
+            reference: variant.map_or_else(|| second.name(), |variant| variant.title.clone()),
         }
     }
 }
@@ -196,7 +212,7 @@ mod tests {
     fn another_build_replaces_the_variant() {
         let builds = [TargetSpec::Millrace(None), TargetSpec::Millrace(Some("old".into()))];
         let rows = read_all(&["acls".into()], &builds, &[], &Cli::command()).expect("a row");
-        assert_eq!(rows[0].variant_title, None);
+        assert!(!rows[0].has_variant);
         assert_eq!(rows[0].sides.as_ref().expect("valid")[1].target, builds[1]);
     }
 

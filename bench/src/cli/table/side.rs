@@ -10,11 +10,13 @@ use std::time::Duration;
 use millrace_client::blocking_client::BlockingClient;
 
 use super::row::SidePlan;
+use super::steady_state::{self, Departures, Retention};
 use crate::cli::load::LoadArgs;
 use crate::cli::target::{RunningTarget, StartArgs, TargetSpec};
-use crate::client::setup::REQUEST_TIMEOUT;
+use crate::client::setup::{self, REQUEST_TIMEOUT};
 use crate::clock::{Clock, sleep};
 use crate::command_error::CommandError;
+use crate::report::scenario_table;
 use crate::restart::{self, RestartRow};
 use crate::result::RunResult;
 use crate::result::rates::batch_bytes_per_s;
@@ -23,6 +25,7 @@ use crate::target::broker::BrokerProcess;
 use crate::target::loop_volume::{FileSystem, LoopVolume};
 use crate::target::start_error::{StartError, io_error};
 use crate::terminal;
+use crate::wire::cluster_offsets::ClusterOffsets;
 use crate::wire::{self, TOPIC_PREFIX};
 use crate::workload::ReadFrom;
 
@@ -41,6 +44,8 @@ const EXPENSIVE_REPLICAS_MIN: i32 = 100;
 /// Removing the files of this many partitions can take minutes, so it waits until the table is complete.
 const LEFTOVER_PARTITIONS_MIN: i32 = 1000;
 const DELETION_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a broker gets after a run to remove the files of expired segments.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(300);
 /// An image on the disk of the data would count against the limit of that disk.
 const WAL_IMAGE_DIRECTORY: &str = "/dev/shm/millrace-bench";
 const WAL_VOLUME_BYTES: u64 = 640 << 20;
@@ -61,6 +66,8 @@ pub struct Side {
     leftovers: Vec<PathBuf>,
     /// The cores of this program. A run pins it, and a broker would inherit that.
     cores: CpuSet,
+    /// Of the current row, if it measures the steady state.
+    pub departures: Departures,
 }
 
 impl Side {
@@ -77,6 +84,7 @@ impl Side {
             has_many_files: false,
             leftovers: Vec::new(),
             cores,
+            departures: Departures::default(),
         })
     }
 
@@ -104,13 +112,36 @@ impl Side {
         let replicas = load.partitions.unwrap_or(1).saturating_mul(load.replication_factor.into());
         let is_expensive =
             load.prefill != repeated_prefill(&load) || replicas >= EXPENSIVE_REPLICAS_MIN;
-        if deletes_slowly || is_expensive || load.topic.is_some() {
+        if deletes_slowly || is_expensive || load.topic.is_some() || plan.retention.is_some() {
             self.row_topic = Some(load.topic_spec().name);
         }
         for _ in 0..runs {
             self.run_load(plan, load.clone())?;
             load.prefill = repeated_prefill(&load);
         }
+        plan.retention.map_or(Ok(()), |retention| self.settle(plan, load, retention))
+    }
+
+    /// Repeats the warm-up until the broker has stopped improving and retention has begun.
+    fn settle(
+        &mut self,
+        plan: &SidePlan,
+        mut load: LoadArgs,
+        retention: Retention,
+    ) -> Result<(), CommandError> {
+        load.duration = (plan.args.load.measured_duration() / 2).max(WARMUP_MIN);
+        let mut speeds = Vec::new();
+        for _ in 0..steady_state::WARMUP_RUNS_MAX {
+            self.departures = Departures::default();
+            let result = self.run_with_retention(plan, load.clone(), retention)?;
+            terminal::print_line(&scenario_table::format_run(&result));
+            speeds.extend(steady_state::speed(&result));
+            if steady_state::has_settled(&speeds) && self.departures.runs_without_retention == 0 {
+                break;
+            }
+        }
+        let is_unsettled = !steady_state::has_settled(&speeds);
+        self.departures = Departures { is_unsettled, ..Departures::default() };
         Ok(())
     }
 
@@ -157,32 +188,86 @@ impl Side {
     }
 
     pub fn run(&mut self, plan: &SidePlan) -> Result<RunResult, CommandError> {
+        let load =
+            LoadArgs { prefill: repeated_prefill(&plan.args.load), ..plan.args.load.clone() };
+        if let Some(retention) = plan.retention {
+            return self.run_with_retention(plan, load, retention);
+        }
         let is_full = self.row_topic.is_some() && self.row_topic_bytes > ROW_TOPIC_BYTES_MAX;
         if is_full && matches!(plan.target, TargetSpec::Millrace(_)) {
             self.discard();
             self.begin_row(plan)?;
         }
-        let load = &plan.args.load;
-        self.run_load(plan, LoadArgs { prefill: repeated_prefill(load), ..load.clone() })
+        self.run_load(plan, load)
     }
 
-    /// Leaves nothing for the disk to do during the next run, and suspends the broker.
+    /// Records whether retention has deleted records and removed their files. A backlog of files must not grow from run to run.
+    fn run_with_retention(
+        &mut self,
+        plan: &SidePlan,
+        load: LoadArgs,
+        Retention { disk_bytes_max }: Retention,
+    ) -> Result<RunResult, CommandError> {
+        let topic = self.row_topic.clone().unwrap_or_default();
+        self.resume(plan)?;
+        let before = self.start_offsets()?;
+        let result = self.measure(plan, load)?;
+        let deleted = self.start_offsets()?.growth_since(&before, |name| name == topic);
+        let produced = result.produce.as_ref().map_or(0, |produce| produce.traffic.records);
+        self.departures.runs_without_retention +=
+            usize::from(!steady_state::retention_keeps_up(deleted, produced));
+        let broker = self.broker()?;
+        let disk_bytes = broker.topic_disk_bytes(&topic);
+        terminal::print_line(&format!(
+            "  {produced} records produced, {deleted} deleted, {} MB on disk",
+            disk_bytes / 1_000_000
+        ));
+        if !wait_until(REMOVAL_TIMEOUT, || broker.topic_disk_bytes(&topic) <= disk_bytes_max) {
+            return Err(CommandError::Incomplete(
+                "the files of expired segments were not removed".into(),
+            ));
+        }
+        if disk_bytes > disk_bytes_max {
+            let most = &mut self.departures.excessive_disk_bytes;
+            *most = Some(disk_bytes).max(*most);
+        }
+        self.pause(plan)?;
+        Ok(result)
+    }
+
+    fn start_offsets(&mut self) -> Result<ClusterOffsets, CommandError> {
+        let address = &self.broker()?.address;
+        setup::retry(|| ClusterOffsets::starts(address)).map_err(|error| {
+            CommandError::Incomplete(format!("cannot read the log start offsets: {error}"))
+        })
+    }
+
     fn run_load(&mut self, plan: &SidePlan, load: LoadArgs) -> Result<RunResult, CommandError> {
         let copied_s = load.total_duration().as_secs_f64() * f64::from(load.replication_factor);
         self.row_topic_bytes += repeated_prefill(&load).unwrap_or(0) as f64;
+        self.resume(plan)?;
         let result = self.measure(plan, load)?;
         let produced = result.produce.as_ref().map(|produce| &produce.traffic);
         self.row_topic_bytes += produced.map_or(0.0, batch_bytes_per_s) * copied_s;
+        self.pause(plan)?;
+        Ok(result)
+    }
+
+    /// Leaves nothing for the disk to do during the next run, and suspends the broker.
+    fn pause(&mut self, plan: &SidePlan) -> Result<(), StartError> {
         self.await_idle_disk();
         if !plan.args.no_pause {
             self.broker()?.suspend().map_err(io_error("cannot suspend a broker"))?;
         }
-        Ok(result)
+        Ok(())
+    }
+
+    fn resume(&mut self, plan: &SidePlan) -> Result<(), StartError> {
+        plan.args.start.security.apply_to_started()?;
+        self.broker()?.resume().map_err(io_error("cannot resume a broker"))
     }
 
     fn measure(&mut self, plan: &SidePlan, load: LoadArgs) -> Result<RunResult, CommandError> {
-        plan.args.start.security.apply_to_started()?;
-        self.broker()?.resume().map_err(io_error("cannot resume a broker"))?;
         let load = LoadArgs { topic: self.row_topic.clone(), ..load };
         let running = self.running.as_ref().ok_or_else(not_running)?;
         let measured = running.session(&load, plan.args.client_core).measure(|_| ());
@@ -236,13 +321,7 @@ impl Side {
         if self.row_topic.is_none()
             && let Ok(broker) = self.broker()
         {
-            let clock = Clock::start();
-            while broker.has_partitions(TOPIC_PREFIX)
-                && Duration::from_nanos(clock.now_ns()) < DELETION_TIMEOUT
-                && !sys::is_interrupted()
-            {
-                sleep(POLL_INTERVAL);
-            }
+            wait_until(DELETION_TIMEOUT, || !broker.has_partitions(TOPIC_PREFIX));
         }
         sys::sync_disks();
     }
@@ -272,6 +351,18 @@ impl Drop for Side {
             fs::remove_dir_all(directory).ok();
         }
     }
+}
+
+/// Returns false after the timeout or an interrupt.
+fn wait_until(timeout: Duration, is_done: impl Fn() -> bool) -> bool {
+    let clock = Clock::start();
+    while !is_done() {
+        if Duration::from_nanos(clock.now_ns()) >= timeout || sys::is_interrupted() {
+            return false;
+        }
+        sleep(POLL_INTERVAL);
+    }
+    true
 }
 
 /// Only the first run of a row prefills its topic, unless the consumers need records that have never been read.

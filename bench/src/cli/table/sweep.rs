@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use super::row::{RowScenario, SidePlan};
+use super::row::{RowScenario, SidePlan, shards_flag, title_with_shards};
 use super::side::Side;
 use super::turns::{self, Turns};
 use crate::cli::compare::{CompareArgs, INTERRUPTED_REASON};
@@ -18,7 +18,6 @@ use crate::sweep::{Sweep, SweptWorkload};
 use crate::sys::{self, CpuSet};
 use crate::target::start_error::{StartError, io_error};
 use crate::terminal;
-use crate::units::format;
 
 const DEFAULT_SCENARIOS: [&str; 3] = ["wide-app", "wide-tail", "wide-replay"];
 
@@ -81,7 +80,7 @@ fn plan(
 ) -> Result<ScenarioPlan, String> {
     let mut steps = Vec::new();
     for shards in counts {
-        let last = [format!("--millrace-override=millrace.shards={shards}")];
+        let last = [shards_flag(*shards)];
         let sides =
             targets.iter().enumerate().map(|(side, target)| scenario.plan(side, target, &last));
         steps.push((*shards, sides.collect::<Result<_, _>>()?));
@@ -90,7 +89,7 @@ fn plan(
 }
 
 /// Brokers inherit the cores of this thread, and would otherwise pin shards to those of the load generator.
-fn leave_cores_to_client(mut cores: CpuSet, args: &CompareArgs) -> Result<(), StartError> {
+pub fn leave_cores_to_client(mut cores: CpuSet, args: &CompareArgs) -> Result<(), StartError> {
     if let (Some(first), None) = (args.client_core, args.start.broker_core) {
         (first..CpuSet::MAX_CPU).take(args.load.threads).for_each(|core| cores.unset(core));
     }
@@ -105,7 +104,7 @@ fn leave_cores_to_client(mut cores: CpuSet, args: &CompareArgs) -> Result<(), St
 fn measure(plan: &ScenarioPlan, sides: &mut [Side], sweep: &mut Sweep) {
     let mut workload = SweptWorkload { title: plan.title.clone(), ..SweptWorkload::default() };
     for (shards, plans) in &plan.steps {
-        let title = format!("{}, {}", plan.title, format::count((*shards).into(), "shard"));
+        let title = title_with_shards(&plan.title, *shards);
         let measured = measure_step(Turns { title: &title, plans, sides });
         for (side, _) in sides.iter_mut().zip(plans).filter(|(_, plan)| is_millrace(&plan.target)) {
             side.discard();

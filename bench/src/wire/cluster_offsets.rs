@@ -1,4 +1,4 @@
-//! The end offsets of all topics of a cluster, whose growth shows how many records its clients have written.
+//! The start or end offsets of all topics of a cluster, whose growth shows how many records were deleted or written.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,11 +14,19 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// By topic and partition. `None` for a partition whose leader did not return its offset.
 #[derive(Debug)]
-pub struct EndOffsets(BTreeMap<(String, i32), Option<i64>>);
+pub struct ClusterOffsets(BTreeMap<(String, i32), Option<i64>>);
 
-impl EndOffsets {
+impl ClusterOffsets {
+    pub fn starts(bootstrap: &str) -> Result<Self, RequestError> {
+        Self::read(bootstrap, OffsetSpec::Earliest)
+    }
+
+    pub fn ends(bootstrap: &str) -> Result<Self, RequestError> {
+        Self::read(bootstrap, OffsetSpec::Latest)
+    }
+
     /// Omits internal topics, to which the consumer groups of a run write.
-    pub fn read(bootstrap: &str) -> Result<Self, RequestError> {
+    fn read(bootstrap: &str, spec: OffsetSpec) -> Result<Self, RequestError> {
         let connect = |address: &str| BlockingClient::connect(address, &super::settings(TIMEOUT));
         let metadata = connect(bootstrap)?.cluster_metadata(TopicSelection::All)?;
         let mut offsets = BTreeMap::new();
@@ -31,14 +39,14 @@ impl EndOffsets {
             offsets.insert((partition.topic, partition.index), None);
         }
         for (address, led) in by_leader {
-            for (partition, end) in connect(address)?.look_up_offsets(&led, OffsetSpec::Latest)? {
+            for (partition, end) in connect(address)?.look_up_offsets(&led, spec)? {
                 offsets.insert((partition.topic, partition.index), end.ok());
             }
         }
         Ok(Self(offsets))
     }
 
-    /// The records that were appended since `before` to the topics that `is_counted` accepts.
+    /// The records that were deleted or appended since `before` in the topics that `is_counted` accepts.
     pub fn growth_since(&self, before: &Self, is_counted: impl Fn(&str) -> bool) -> u64 {
         let growth = |(key, end): (&(String, i32), &Option<i64>)| {
             // A partition that was created in between started at 0.
@@ -54,8 +62,8 @@ impl EndOffsets {
 mod tests {
     use super::*;
 
-    fn offsets(ends: &[(&str, Option<i64>)]) -> EndOffsets {
-        EndOffsets(ends.iter().map(|(topic, end)| (((*topic).to_owned(), 0), *end)).collect())
+    fn offsets(ends: &[(&str, Option<i64>)]) -> ClusterOffsets {
+        ClusterOffsets(ends.iter().map(|(topic, end)| (((*topic).to_owned(), 0), *end)).collect())
     }
 
     #[test]

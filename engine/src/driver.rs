@@ -1,15 +1,17 @@
 //! Runs a shard's event loop and executes its effects.
 
-use std::future::Future;
-use std::pin::Pin;
+use std::future::{Future, poll_fn};
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
+use std::task::Poll;
 
 use futures_lite::future;
 use millrace_base::inject_fault;
 use millrace_base::limits::{EARLY_SUBMISSION_ACKS_MIN, FULL_DISK_RETRY_MS, ITERATION_CALLS_MAX};
 use millrace_formats::types::{Nanos, ShardId};
 use millrace_io::Env;
+use millrace_io::event::Slot;
 use millrace_io::memory::lending::Allowance;
 use millrace_io::shard_queue::ShardQueueReceiver;
 use millrace_io::shortage::remedy_for;
@@ -23,10 +25,11 @@ use crate::prefault::Prefaulter;
 use crate::replica_repair::ReplicaRepair;
 use crate::rpc::{Message, ShardClient};
 use crate::shard::call::{ApplyMetadata, Reply};
-use crate::shard::event::{Effect, Event, Job};
+use crate::shard::event::{Commit, Effect, Event, Job};
 use crate::shard::housekeeping::NamedOffset;
 use crate::shard::{BackgroundWork, Shard};
 use crate::storage::Storage;
+use crate::storage::scheduler::run_jobs::RunningJobGuard;
 use crate::subscriptions::Publisher;
 
 /// Creates the server's task on a shard.
@@ -49,10 +52,19 @@ pub struct ShardShutdown {
     pub clean_offsets: Vec<NamedOffset>,
 }
 
+/// The entry for the task that writes to the write-ahead log, or `None` to end that task. A shard has one at a time.
+type NextCommit = Slot<Option<(Commit, RunningJobGuard)>>;
+
+async fn write_commits(next: Rc<NextCommit>, storage: Storage, client: ShardClient) {
+    while let Some((commit, _running)) = next.take().await {
+        client.push(Event::Committed(storage.commit(commit).await));
+    }
+}
+
 /// A shard with its queues and its storage.
 pub struct Driver {
     env: Env,
-    shard: Shard,
+    shard: Box<Shard>,
     client: ShardClient,
     storage: Storage,
     disks: DiskMonitor,
@@ -61,6 +73,7 @@ pub struct Driver {
     publisher: Publisher,
     receivers: Vec<ShardQueueReceiver<Message>>,
     effects: Vec<Effect>,
+    commits: Rc<NextCommit>,
     tail_memory: Allowance,
     /// The task that repairs corrupt segments has a clone while it runs.
     repairs: Rc<()>,
@@ -100,7 +113,7 @@ impl Driver {
         Self {
             publisher: Publisher::new(client.shard(), client.shards()),
             env,
-            shard,
+            shard: Box::new(shard),
             client,
             storage,
             disks,
@@ -108,6 +121,7 @@ impl Driver {
             prefaulter,
             receivers,
             effects: Vec::new(),
+            commits: Rc::default(),
             tail_memory,
             repairs: Rc::default(),
             is_sealed: false,
@@ -117,6 +131,14 @@ impl Driver {
     /// Runs the shard until the broker shuts down and everything has been written to disk. Starts `serve` once the
     /// broker is registered.
     pub async fn run(mut self, mut serve: Option<ServerTask>) -> ShardShutdown {
+        let env = self.env.clone();
+        env.spawn(write_commits(
+            Rc::clone(&self.commits),
+            self.storage.clone(),
+            self.client.clone(),
+        ));
+        // The deadline rarely changes, so its timer outlasts an iteration.
+        let (mut timer, mut armed) = (pin!(env.sleep_until(Nanos::NEVER)), None);
         while !self.client.is_stopping() {
             let has_more = self.run_iteration();
             self.prefaulter.refill(&self.env, self.shard.tail_bytes());
@@ -129,12 +151,30 @@ impl Driver {
             if has_more {
                 // Let jobs and connections run, and the receivers of full queues.
                 future::yield_now().await;
-            } else {
-                self.wait(self.shard.next_deadline()).await;
+                continue;
             }
+            let deadline = self.shard.next_deadline();
+            let mut is_armed = armed == Some(deadline) && deadline > self.shard.last_iteration();
+            if !is_armed {
+                timer.set(env.sleep_until(deadline));
+                armed = None;
+            }
+            let due = poll_fn(|cx| {
+                if std::mem::take(&mut is_armed) {
+                    return Poll::Pending;
+                }
+                let poll = timer.as_mut().poll(cx);
+                armed = poll.is_pending().then_some(deadline);
+                poll
+            });
+            self.client.lend(self.shard);
+            future::or(env.notified(), due).await;
+            self.shard = self.client.take_back();
         }
+        timer.set(env.sleep_until(Nanos::NEVER));
         self.stop().await;
         self.serve_guests().await;
+        self.commits.put(None);
         if let Some((files, sequence)) = self.shard.spent_wal_files()
             && !inject_fault!(KeepWalAfterShutdown)
         {
@@ -282,16 +322,11 @@ impl Driver {
         }
     }
 
-    async fn wait(&self, deadline: Nanos) {
-        if deadline == Nanos::NEVER {
-            self.env.notified().await;
-        } else {
-            future::or(self.env.notified(), self.env.sleep_until(deadline)).await;
-        }
-    }
-
     /// Acknowledgements come last, so that the disk works on the next commit while their responses are encoded and sent.
     fn execute_effects(&mut self) {
+        if self.effects.len() <= 1 {
+            return self.effects.pop().map_or((), |only| self.execute(only));
+        }
         let mut effects = std::mem::take(&mut self.effects);
         let writes_only_segments = effects.len() > EARLY_SUBMISSION_ACKS_MIN
             && effects.iter().any(|effect| matches!(effect, Effect::Run(Job::Flush { .. })))
@@ -336,6 +371,9 @@ impl Driver {
                     fail, and to all partitions if it holds the metadata log; {remedy}, then restart \
                     the broker");
                 self.disks.report_failure();
+            }
+            Effect::Run(Job::Commit(commit)) => {
+                self.commits.put(Some((commit, self.storage.track_running())))
             }
             Effect::Run(job) => {
                 let (storage, client) = (self.storage.clone(), self.client.clone());

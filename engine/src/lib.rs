@@ -17,6 +17,7 @@ pub mod log;
 mod log_dir_move;
 #[cfg_attr(doc, doc(hidden))]
 pub mod partition;
+mod partition_map;
 mod prefault;
 mod quota_usage;
 mod released;

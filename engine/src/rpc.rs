@@ -7,6 +7,7 @@ mod outbox;
 mod record_source;
 mod reply_slots;
 mod server_queue;
+mod waiting_shard;
 
 use std::any::Any;
 use std::cell::{Cell, OnceCell, RefCell};
@@ -34,17 +35,21 @@ pub use record_source::RecordSource;
 use reply_slots::ReplySlots;
 use server_queue::ServerQueue;
 
+use crate::partition_map::PartitionMap;
 use crate::shard::call::{
     Call, CallGroup, CallServer, CallTransaction, Caller, CoordinatorError, LogDirOffline, Reply,
     ReplyTo,
 };
 use crate::shard::event::Event;
-use crate::shard::{CommitMessage, RecoveredState};
+use crate::shard::{CommitMessage, RecoveredState, Shard};
 use crate::signals::{BrokerSignals, ShardWakeUp};
 use crate::subscriptions::{Notice, SubscriberId, Subscriptions};
 
 /// The shard that hosts the controller.
 pub const CONTROLLER_SHARD: ShardId = 0;
+
+/// Each shard remembers the owners of this many partitions.
+const CACHED_OWNERS_MAX: usize = 2_048;
 
 /// A message in a cross-shard queue.
 #[derive(Debug)]
@@ -123,12 +128,15 @@ struct Inner {
     shard: ShardId,
     shards: ShardId,
     inbox: RefCell<VecDeque<Event>>,
+    waiting_shard: RefCell<Option<Box<Shard>>>,
     replies: ReplySlots,
     subscriptions: Rc<Subscriptions>,
     outbox: RefCell<Outbox<Message>>,
     /// Of the received calls that have no reply yet.
     countdowns: RefCell<BTreeMap<Caller, Countdown>>,
     image: RefCell<Arc<MetadataImage>>,
+    /// The owners in `image` that have been asked for.
+    owners: RefCell<PartitionMap<ShardId>>,
     log_dirs: RefCell<LogDirs>,
     stats: Cell<ClientStats>,
     signals: BrokerSignals,
@@ -164,11 +172,13 @@ impl ShardClient {
             shard,
             shards,
             inbox: RefCell::default(),
+            waiting_shard: RefCell::default(),
             replies: ReplySlots::default(),
             subscriptions: Subscriptions::new(shard),
             outbox: RefCell::new(Outbox::new(queues)),
             countdowns: RefCell::default(),
             image: RefCell::default(),
+            owners: RefCell::default(),
             log_dirs: RefCell::default(),
             stats: Cell::default(),
             record_source: OnceCell::new(),
@@ -200,14 +210,38 @@ impl ShardClient {
 
     /// The shard that owns a partition.
     #[must_use]
+    #[inline]
     pub fn owner(&self, partition: TopicPartition) -> ShardId {
-        if self.0.shards == 1 { 0 } else { self.0.image.borrow().owners.shard_of(partition) }
+        if self.0.shards == 1 {
+            return 0;
+        }
+        let known = self.0.owners.borrow().get(&partition).copied();
+        known.unwrap_or_else(|| self.find_owner(partition))
+    }
+
+    #[cold]
+    fn find_owner(&self, partition: TopicPartition) -> ShardId {
+        let image = self.0.image.borrow();
+        let Some(owner) = image.owners.placed(partition) else {
+            return image.owners.shard_of(partition);
+        };
+        let mut owners = self.0.owners.borrow_mut();
+        if owners.len() < CACHED_OWNERS_MAX {
+            owners.insert(partition, owner);
+        }
+        owner
     }
 
     /// The log directories.
     #[must_use]
     pub fn log_dirs(&self) -> LogDirs {
         self.0.log_dirs.borrow().clone()
+    }
+
+    /// The number of log directories.
+    #[must_use]
+    pub fn log_dir_count(&self) -> usize {
+        self.0.log_dirs.borrow().count()
     }
 
     /// The ids of the log directories that have not failed.
@@ -241,6 +275,7 @@ impl ShardClient {
 
     /// Keeps a shallow copy. Requests change its reference count, which would otherwise move between all cores.
     pub fn set_image(&self, image: Arc<MetadataImage>) {
+        self.0.owners.take();
         *self.0.image.borrow_mut() = Arc::new(Arc::unwrap_or_clone(image));
     }
 
@@ -330,7 +365,7 @@ impl ShardClient {
         partition: TopicPartition,
         call: C,
     ) -> impl Future<Output = Result<C::Reply, CoordinatorError>> + use<C> {
-        let call = CallGroup { partition: partition.partition, call: call.into_call() };
+        let call = CallGroup { partition: partition.partition, call: Box::new(call.into_call()) };
         let reply = self.call(self.owner(partition), call);
         async move { reply.await.map(C::unwrap_reply) }
     }
@@ -385,7 +420,7 @@ impl ShardClient {
     /// Adds an event to the inbox of this shard.
     pub(crate) fn push(&self, event: Event) {
         let mut inbox = self.0.inbox.borrow_mut();
-        if matches!(event, Event::Committed(_)) {
+        if matches!(event, Event::Committed(_)) && !inbox.is_empty() {
             // Reads that are queued find the committed records, instead of waiting for them and reading again.
             let calls = inbox.iter().rev().take_while(|queued| matches!(queued, Event::Call(..)));
             let position = inbox.len() - calls.count();
@@ -517,6 +552,7 @@ impl ShardClient {
 
     /// Wakes the shards that have new messages. Returns whether a queue is full, so that the caller has to try again
     /// soon.
+    #[inline]
     pub(crate) fn flush_queues(&self) -> bool {
         self.0.outbox.borrow_mut().flush()
     }

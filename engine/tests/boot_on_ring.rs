@@ -47,7 +47,7 @@ async fn create(client: &ShardClient, name: &str, partitions: i32) {
 
 async fn append(client: &ShardClient, partition: TopicPartition, records: Bytes) -> i64 {
     let append = Append {
-        items: vec![AppendItem { partition, records }],
+        items: vec![AppendItem { partition, records }].into(),
         acks: Acks::All,
         timeout_ms: 30_000,
         origin: AppendOrigin::Client { zstd_allowed: true },
@@ -68,13 +68,13 @@ async fn read(client: &ShardClient, partition: TopicPartition, offset: i64) -> V
     loop {
         let items = vec![item.clone()];
         let read = Read {
-            items,
+            items: items.into(),
             bytes_max: 1 << 20,
             needs_one: true,
             isolation: Isolation::Uncommitted,
             reader: Reader::default(),
         };
-        match client.call(client.owner(partition), read).await.remove(0) {
+        match client.call(client.owner(partition), read).await.pop().expect("one result") {
             Err(ReadError::Opening) => {
                 client.env().sleep_until(client.env().now().plus_ms(1)).await;
             }

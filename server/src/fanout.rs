@@ -1,5 +1,6 @@
 //! Splits requests into calls to several shards, and routes calls to coordinators.
 
+use millrace_base::Few;
 use millrace_base::typed_call::TypedCall;
 use millrace_coordinators::group::call::GroupError;
 use millrace_coordinators::group::{GroupCall, partition_for};
@@ -22,34 +23,23 @@ pub enum Scatter<C> {
     /// The number of items, and the call to the one shard that owns them all.
     One(usize, PendingReply<C>),
     /// Each call, with the indexes of its items.
-    Several(Vec<(Vec<usize>, PendingReply<C>)>),
+    Several(Vec<(Few<usize>, PendingReply<C>)>),
 }
 
 impl<C: TypedCall<Call>> Scatter<C> {
     /// Groups `items` by the shards that own their partitions, and sends one call to each of these shards. All calls
     /// have been sent when this returns.
-    pub fn begin<T>(
+    pub fn begin<T, L: From<Few<T>>>(
         client: &ShardClient,
         items: impl IntoIterator<Item = (TopicPartition, T)>,
-        call: impl Fn(Vec<T>) -> C,
+        call: impl Fn(L) -> C,
     ) -> Self {
-        let mut items =
-            items.into_iter().map(|(partition, item)| (client.owner(partition), item)).peekable();
-        let Some(&(first, _)) = items.peek() else { return Self::Several(Vec::new()) };
-        let mut leading = Vec::new();
-        while let Some((_, item)) = items.next_if(|(owner, _)| *owner == first) {
-            leading.push(item);
-        }
-        if items.peek().is_none() {
-            return Self::One(leading.len(), client.call(first, call(leading)));
-        }
-        let leading_count = leading.len();
-        let mut by_shard = vec![(first, Vec::from_iter(0..leading_count), leading)];
+        let mut by_shard = Vec::new();
         let mut positions = vec![None; client.shards().into()];
-        positions[usize::from(first)] = Some(0);
-        for (index, (owner, item)) in (leading_count..).zip(items) {
+        for (index, (partition, item)) in items.into_iter().enumerate() {
+            let owner = client.owner(partition);
             let position = *positions[usize::from(owner)].get_or_insert_with(|| {
-                by_shard.push((owner, Vec::new(), Vec::new()));
+                by_shard.push((owner, Few::None, Few::None));
                 by_shard.len() - 1
             });
             let (_, indexes, shard_items) = &mut by_shard[position];
@@ -58,15 +48,32 @@ impl<C: TypedCall<Call>> Scatter<C> {
         }
         let (indexes, calls): (Vec<_>, _) = by_shard
             .into_iter()
-            .map(|(shard, indexes, items)| (indexes, (shard, call(items))))
+            .map(|(shard, indexes, items)| (indexes, (shard, call(items.into()))))
             .unzip();
         Self::Several(indexes.into_iter().zip(client.call_all(calls)).collect())
     }
 
+    /// Like [`Scatter::begin`], for a list that can become the call as it is if one shard owns all its partitions.
+    pub fn begin_list<T>(
+        client: &ShardClient,
+        items: Few<T>,
+        partition: impl Fn(&T) -> TopicPartition,
+        call: impl Fn(Few<T>) -> C,
+    ) -> Self {
+        let mut owners = items.iter().map(|item| client.owner(partition(item)));
+        match owners.next().filter(|first| owners.all(|owner| owner == *first)) {
+            Some(owner) => Self::One(items.len(), client.call(owner, call(items))),
+            None => {
+                Self::begin(client, items.into_iter().map(|item| (partition(&item), item)), call)
+            }
+        }
+    }
+
     /// Like [`Scatter::begin`], with a call of its own for each item.
     pub fn begin_each(client: &ShardClient, calls: Vec<(TopicPartition, C)>) -> Self {
-        let send =
-            |(index, (partition, call))| (vec![index], client.call(client.owner(partition), call));
+        let send = |(index, (partition, call))| {
+            (Few::One(index), client.call(client.owner(partition), call))
+        };
         Self::Several(calls.into_iter().enumerate().map(send).collect())
     }
 
@@ -75,11 +82,11 @@ impl<C: TypedCall<Call>> Scatter<C> {
     where
         C: TypedCall<Call, Reply = Vec<R>>,
     {
-        self.gather_with(|results| results).await
+        self.gather_with(Few::from).await.into()
     }
 
     /// Like [`Scatter::gather`], for replies from which `take_results` extracts the results.
-    pub async fn gather_with<R>(self, mut take_results: impl FnMut(C::Reply) -> Vec<R>) -> Vec<R> {
+    pub async fn gather_with<R>(self, mut take_results: impl FnMut(C::Reply) -> Few<R>) -> Few<R> {
         let mut checked_results = |reply, count| {
             let results = take_results(reply);
             assert_eq!(results.len(), count, "a reply has one result per item");
@@ -97,7 +104,7 @@ impl<C: TypedCall<Call>> Scatter<C> {
                 results[index] = Some(result);
             }
         }
-        results.into_iter().map(|result| result.expect("each item is in one call")).collect()
+        Few::from(results).map(|result| result.expect("each item is in one call"))
     }
 }
 

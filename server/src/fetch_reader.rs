@@ -18,7 +18,7 @@ use millrace_formats::types::{Nanos, ShardId};
 use millrace_io::event::race;
 use millrace_tiering::read::FetchLimits;
 
-use crate::limits::{FETCH_BYTES_MIN, FETCH_MEMORY_DIVISOR};
+use crate::limits::{FETCH_BYTES_MIN, FETCH_MEMORY_DIVISOR, REUSED_PARTITIONS_MAX};
 use crate::memory_budget::Reservation;
 use crate::remote_reads;
 use crate::stages::FetchTimes;
@@ -54,6 +54,16 @@ pub struct PartitionRead {
 /// What was read, in the order of the request, with the index of each partition.
 pub type ReadResults = Vec<(usize, Result<ReadPart, ReadError>)>;
 
+/// The state of a round of reads. The next round reuses its memory.
+#[derive(Default)]
+pub struct ReadLists {
+    /// One for each partition.
+    sources: Vec<shards::Source>,
+    /// The shards that are called, and the position of each of their partitions in `sources`.
+    called: Vec<(ShardId, usize)>,
+    pub results: ReadResults,
+}
+
 /// What one round of reads found.
 #[derive(Debug, Clone, Copy)]
 struct Found {
@@ -72,7 +82,7 @@ pub struct FetchReader<'a> {
     client: &'a ShardClient,
     bounds: Bounds,
     started: Nanos,
-    targets: Vec<PartitionRead>,
+    targets: &'a [PartitionRead],
     /// `remote.fetch.max.wait.ms`, once a partition has needed remote storage.
     remote_wait_ms: Cell<u64>,
     /// How many errors of the last read are from remote storage.
@@ -87,7 +97,7 @@ impl<'a> FetchReader<'a> {
         client: &'a ShardClient,
         bounds: Bounds,
         started: Nanos,
-        targets: Vec<PartitionRead>,
+        targets: &'a [PartitionRead],
     ) -> Self {
         Self {
             client,
@@ -102,13 +112,18 @@ impl<'a> FetchReader<'a> {
 
     /// Reads until there are enough bytes or the deadline has passed, and waits for new records in between. `memory` is
     /// the reservation for the records.
-    pub async fn read_until_enough(&self, memory: &mut Reservation) -> (ReadResults, FetchTimes) {
+    pub async fn read_until_enough(
+        &self,
+        memory: &mut Reservation,
+        lists: &mut ReadLists,
+    ) -> FetchTimes {
         let client = self.client;
         let mut waited_ns = None;
         loop {
-            let results = self.read_within_budget(memory).await;
+            self.read_within_budget(memory, lists).await;
+            let results = &lists.results;
             let now = client.env().now();
-            let found = self.evaluate(&results);
+            let found = self.evaluate(results);
             let mut deadline = self.bounds.deadline.max(self.started.plus_ms(found.wait_ms_min));
             if self.remote_errors.take() > 0 {
                 deadline = deadline.min(self.started.plus_ms(REMOTE_ERROR_WAIT_MS));
@@ -118,14 +133,16 @@ impl<'a> FetchReader<'a> {
                 let mut parts = results.iter().flat_map(|(_, part)| part);
                 let is_cold = parts.any(|part| part.is_from_disk);
                 let started = self.started;
-                let times = FetchTimes { started, waited_ns, read_finished: now, is_cold };
-                return (results, times);
+                return FetchTimes { started, waited_ns, read_finished: now, is_cold };
             }
             let missing_bytes = self.bounds.bytes_min.saturating_sub(found.bytes);
-            let remote = found.has_remote.then(|| self.remote_fetches(&results).1);
-            let mut delayed = self.delay(&results, missing_bytes);
+            let remote = found.has_remote.then(|| self.remote_fetches(results).1);
+            let mut delayed = self.delay(results, missing_bytes);
             // A fetch holds no memory while it waits.
-            drop(results);
+            lists.results.clear();
+            if self.targets.len() > REUSED_PARTITIONS_MAX {
+                *lists = ReadLists::default();
+            }
             memory.clear();
             let woken = race(delayed.completed(), client.env().sleep_until(deadline));
             match remote {
@@ -142,27 +159,28 @@ impl<'a> FetchReader<'a> {
 
     /// Reads as much as memory allows. The memory is reserved before reading, and the unused part is released. If a batch
     /// is larger than the reservation, it is read again after enough memory has been reserved.
-    pub async fn read_within_budget(&self, memory: &mut Reservation) -> ReadResults {
-        let mut sources = self.sources();
+    pub async fn read_within_budget(&self, memory: &mut Reservation, lists: &mut ReadLists) {
+        self.look(lists);
         let affordable = affordable_bytes(memory);
         let bytes_max = self.bounds.bytes_max.min(affordable);
-        let mut wanted = bytes_max.min(shards::wanted_bytes(&sources));
+        let mut wanted = bytes_max.min(shards::wanted_bytes(&lists.sources));
         loop {
             if wanted > 0 {
                 memory.renew(wanted).await;
             }
             let mut overdue = None;
-            let mut results = if self.is_watched(&sources) {
-                Box::pin(self.await_disks(&sources, memory)).await;
+            if self.is_watched(&lists.sources) {
+                Box::pin(self.await_disks(&lists.sources, memory)).await;
                 let awaited = || self.awaited_shard.get();
                 let watch = stalled_disks::watch_read(self.client, awaited, memory, &mut overdue);
-                Box::pin(race(self.read(sources, bytes_max), watch)).await
+                Box::pin(race(self.read(lists, bytes_max), watch)).await;
             } else {
-                self.read(sources, bytes_max).await
-            };
+                self.read(lists, bytes_max).await;
+            }
+            let results = &mut lists.results;
             if results.iter().flat_map(|(_, part)| part).any(|part| part.remote.is_some()) {
                 let limits = FetchLimits { bytes: bytes_max, pinned_bytes: affordable };
-                Box::pin(self.read_remote(&mut results, limits)).await;
+                Box::pin(self.read_remote(results, limits)).await;
             }
             let read = results.iter().filter_map(|(_, part)| part.as_ref().ok());
             let held = read.map(|part| part.pinned_bytes).sum();
@@ -171,9 +189,10 @@ impl<'a> FetchReader<'a> {
                 memory.renew(held).await;
             }
             if memory.try_resize(held) {
-                return results;
+                return;
             }
-            (wanted, sources) = (held, self.sources());
+            wanted = held;
+            self.look(lists);
         }
     }
 

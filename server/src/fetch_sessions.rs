@@ -12,6 +12,8 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use millrace_base::Few;
+use millrace_engine::shard::call::ReadPart;
 use millrace_formats::codec::Str;
 use millrace_formats::types::{LeaderEpoch, Nanos, Offset, ShardId, TopicPartition, Uuid};
 
@@ -66,6 +68,8 @@ pub struct FetchPartition {
     pub last_fetched_epoch: LeaderEpoch,
     /// The start of a follower's log, -1 for consumers.
     pub log_start_offset: Offset,
+    /// The high watermark and the log start offset that its session has last sent to the client, or -1.
+    pub sent_offsets: [Offset; 2],
 }
 
 /// The response for a partition, with its topic.
@@ -77,9 +81,6 @@ struct CachedPartition {
     /// Partitions are served in the order of their keys. Those that returned records move to the end, so that
     /// none is starved by the size limit of responses.
     order_key: u64,
-    /// The values that were last sent to the client.
-    high_watermark: Offset,
-    log_start_offset: Offset,
 }
 
 #[derive(Debug)]
@@ -138,6 +139,16 @@ impl FetchContext {
     pub fn is_superseded(&self) -> bool {
         let SessionKind::Incremental { slot, next_epoch } = &self.kind else { return false };
         slot.with(|session| session.epoch) != Some(*next_epoch)
+    }
+
+    /// Whether [`FetchSessions::finish`] would remove the response for this result, so that it need not be built.
+    #[must_use]
+    pub fn omits(&self, wanted: &FetchPartition, part: &ReadPart) -> bool {
+        matches!(self.kind, SessionKind::Incremental { .. })
+            && part.bytes == 0
+            && wanted.sent_offsets == [part.high_watermark, part.log_start_offset]
+            && part.diverging.is_none()
+            && part.preferred_replica.is_none()
     }
 
     /// Looks up a partition of the session that the request continues.
@@ -203,32 +214,32 @@ fn requested_partitions(
             leader_epoch: partition.current_leader_epoch,
             last_fetched_epoch: partition.last_fetched_epoch,
             log_start_offset: partition.log_start_offset,
+            sent_offsets: [-1; 2],
         })
     })
 }
 
-fn in_order<'a>(entries: impl Iterator<Item = &'a CachedPartition>) -> Vec<FetchPartition> {
-    let mut entries: Vec<_> = entries.collect();
+fn add_in_order<'a>(
+    entries: impl Iterator<Item = &'a CachedPartition>,
+    list: &mut Vec<FetchPartition>,
+) {
+    let mut entries: Few<_> = entries.collect();
     entries.sort_unstable_by_key(|entry| entry.order_key);
-    entries.into_iter().map(|entry| entry.requested.clone()).collect()
+    list.extend(entries.iter().map(|entry| entry.requested.clone()));
 }
 
 impl Session {
     fn upsert(&mut self, requested: FetchPartition) -> &mut CachedPartition {
         match self.partitions.entry((requested.topic.clone(), requested.partition)) {
             Entry::Occupied(mut known) => {
-                known.get_mut().requested = requested;
+                let sent_offsets = known.get().requested.sent_offsets;
+                known.get_mut().requested = FetchPartition { sent_offsets, ..requested };
                 known.into_mut()
             }
             Entry::Vacant(new) => {
                 let order_key = self.next_order_key;
                 self.next_order_key += 1;
-                new.insert(CachedPartition {
-                    requested,
-                    order_key,
-                    high_watermark: -1,
-                    log_start_offset: -1,
-                })
+                new.insert(CachedPartition { requested, order_key })
             }
         }
     }
@@ -242,13 +253,13 @@ impl Session {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
         self.epoch = next_epoch(self.epoch);
-        for named in requested_partitions(request, version) {
+        requested_partitions(request, version).for_each(|named| {
             let entry = self.upsert(named);
             if is_follower(request) {
                 // The follower may have had to change its log first, and then it has ignored the offsets in the last response.
-                entry.high_watermark = -1;
+                entry.requested.sent_offsets[0] = -1;
             }
-        }
+        });
         for topic in &request.forgotten_topics_data {
             let key = TopicKey::new(&topic.topic, topic.topic_id, version);
             for partition in &topic.partitions {
@@ -264,12 +275,12 @@ impl Session {
         let Some(entry) = self.partitions.get_mut(&key) else { return true };
         let has_records = response.records.as_ref().is_some_and(|records| !records.is_empty());
         let is_failed = response.error_code != ErrorCode::None.code();
-        let is_changed = entry.high_watermark != response.high_watermark
-            || entry.log_start_offset != response.log_start_offset;
+        let is_changed =
+            entry.requested.sent_offsets != [response.high_watermark, response.log_start_offset];
         // Errors are always included. Resetting the high watermark also includes the first response after
         // an error, even if nothing else has changed.
-        entry.high_watermark = if is_failed { -1 } else { response.high_watermark };
-        entry.log_start_offset = response.log_start_offset;
+        let high_watermark = if is_failed { -1 } else { response.high_watermark };
+        entry.requested.sent_offsets = [high_watermark, response.log_start_offset];
         if has_records {
             entry.order_key = self.next_order_key;
             self.next_order_key += 1;
@@ -315,7 +326,7 @@ impl FetchSessions {
         last.as_ref().map(|(slot, _)| Arc::clone(slot)).filter(|slot| slot.user == *client.user)
     }
 
-    /// Applies a request to its session and returns the partitions to fetch.
+    /// Applies a request to its session and returns the partitions to fetch, in the empty list `partitions`.
     ///
     /// # Errors
     /// The top-level error code of the response, if the session does not exist or does not match the request.
@@ -325,6 +336,7 @@ impl FetchSessions {
         client: SessionClient<'_>,
         version: i16,
         request: &FetchRequest,
+        mut partitions: Vec<FetchPartition>,
     ) -> Result<FetchContext, ErrorCode> {
         let (id, epoch, is_follower) =
             (request.session_id, request.session_epoch, is_follower(request));
@@ -338,7 +350,8 @@ impl FetchSessions {
                 INITIAL_EPOCH => SessionKind::Full(client.user.clone()),
                 _ => SessionKind::Sessionless,
             };
-            return Ok(FetchContext { kind, version, is_follower, partitions: named.collect() });
+            named.for_each(|it| partitions.push(it));
+            return Ok(FetchContext { kind, version, is_follower, partitions });
         }
         let slot = slot.ok_or(ErrorCode::FetchSessionIdNotFound)?;
         let advanced = slot.with(|session| {
@@ -346,14 +359,16 @@ impl FetchSessions {
             let all = &session.partitions;
             let is_kept = cache.record_use(&slot, now, all.len()) && !all.is_empty();
             let Some(changed) = client.changed.filter(|_| is_kept) else {
-                return Ok((in_order(all.values()), is_kept));
+                add_in_order(all.values(), &mut partitions);
+                return Ok(is_kept);
             };
             let keys = BTreeSet::from_iter(
                 named.map(|it| (it.topic, it.partition)).chain(changed.iter().map(key_of)),
             );
-            Ok((in_order(keys.iter().filter_map(|key| all.get(key))), is_kept))
+            add_in_order(keys.iter().filter_map(|key| all.get(key)), &mut partitions);
+            Ok(is_kept)
         });
-        let (partitions, is_kept) = advanced.unwrap_or(Err(ErrorCode::FetchSessionIdNotFound))?;
+        let is_kept = advanced.unwrap_or(Err(ErrorCode::FetchSessionIdNotFound))?;
         let kind = if is_kept {
             SessionKind::Incremental { slot, next_epoch: next_epoch(epoch) }
         } else {

@@ -59,6 +59,7 @@ impl FetchSessions {
             SessionClient { user, last: &LastSession::default(), changed: None },
             version,
             request,
+            Vec::new(),
         )
     }
 }
@@ -208,7 +209,7 @@ fn a_follower_reads_only_what_it_names_or_has_changed() {
         changed: Some(&[at(1), at(9)].into()),
     };
     let request = FetchRequest { replica_id: 2, ..request(id, 1, &[2]) };
-    let context = sessions.open(NOW, client, 18, &request).unwrap();
+    let context = sessions.open(NOW, client, 18, &request, Vec::new()).unwrap();
     assert_eq!(partitions(&context), [1, 2]);
     assert_eq!(context.partition(at(3)).map(|changed| changed.partition), Some(3));
 }

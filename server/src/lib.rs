@@ -19,6 +19,7 @@ mod error_mapping;
 mod fanout;
 mod fetch_reader;
 mod fetch_sessions;
+mod frame_buffers;
 mod handshake_memory;
 mod http;
 pub mod launch;

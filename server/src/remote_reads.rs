@@ -59,7 +59,7 @@ pub(crate) async fn read(
         && let Some(remote) = RemoteFetch::new(item, part, isolation)
     {
         let limits = FetchLimits { bytes: bytes_max, pinned_bytes: bytes_max };
-        (results, _) = fetch(client, vec![remote.taking_turns(takes_turns)], limits).await;
+        results = fetch(client, vec![remote.taking_turns(takes_turns)], limits).await.0.into();
     }
     results.pop().expect("a read has a result for each item")
 }

@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use millrace_base::Few;
 use millrace_formats::types::{Nanos, ShardId, TimestampMs};
 
 use crate::dispatch::{dispatch, real_or_simulated};
@@ -291,11 +292,19 @@ impl File for EnvFile {
         dispatch!(self, it => it.read_into(position, target, range).await)
     }
 
-    async fn write_at(&self, position: u64, slices: Vec<AlignedSlice>) -> io::Result<()> {
+    async fn write_at(
+        &self,
+        position: u64,
+        slices: impl Into<Few<AlignedSlice>>,
+    ) -> io::Result<()> {
         dispatch!(self, it => it.write_at(position, slices).await)
     }
 
-    async fn write_durably(&self, position: u64, slices: Vec<AlignedSlice>) -> io::Result<()> {
+    async fn write_durably(
+        &self,
+        position: u64,
+        slices: impl Into<Few<AlignedSlice>>,
+    ) -> io::Result<()> {
         dispatch!(self, it => it.write_durably(position, slices).await)
     }
 

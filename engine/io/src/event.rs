@@ -72,6 +72,7 @@ pub struct Event {
 
 impl Event {
     /// Raises the event and wakes the waiter.
+    #[inline]
     pub fn raise(&self) {
         self.is_raised.set(true);
         let waiter = self.waiter.borrow_mut().take();
@@ -81,7 +82,8 @@ impl Event {
     }
 
     /// Waits until the event is raised, and resets it.
-    pub async fn wait(&self) {
+    #[inline]
+    pub fn wait(&self) -> impl Future<Output = ()> {
         poll_fn(|cx| {
             if self.is_raised.replace(false) {
                 return Poll::Ready(());
@@ -89,7 +91,6 @@ impl Event {
             *self.waiter.borrow_mut() = Some(cx.waker().clone());
             Poll::Pending
         })
-        .await;
     }
 }
 

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use millrace_base::Few;
 use millrace_formats::types::TimestampMs;
 
 use crate::memory::{AlignedSlice, ReadTarget};
@@ -63,14 +64,14 @@ pub trait File: Clone + 'static {
     fn write_at(
         &self,
         position: u64,
-        slices: Vec<AlignedSlice>,
+        slices: impl Into<Few<AlignedSlice>>,
     ) -> impl Future<Output = io::Result<()>>;
     /// Does the same as [`File::write_at`] and makes these bytes durable. Unlike [`File::sync_data`], it may
     /// leave earlier writes undurable.
     fn write_durably(
         &self,
         position: u64,
-        slices: Vec<AlignedSlice>,
+        slices: impl Into<Few<AlignedSlice>>,
     ) -> impl Future<Output = io::Result<()>> {
         async move {
             self.write_at(position, slices).await?;

@@ -163,7 +163,7 @@ impl Buffer {
     /// Shared bytes, not copied.
     #[must_use]
     pub fn freeze(self) -> Bytes {
-        Bytes::from_owner(Frozen { block: Arc::new(self.block), range: 0..self.len })
+        Bytes::from_owner(SharedSlice { block: Arc::new(self.block), range: 0..self.len })
     }
 
     /// The whole buffer, to be written to disk; its length must be a multiple of the block.
@@ -220,9 +220,15 @@ impl Chunk {
     /// # Panics
     /// If the range exceeds the written bytes.
     #[must_use]
-    pub fn slice(&self, range: Range<usize>) -> Bytes {
+    pub fn share(&self, range: Range<usize>) -> SharedSlice {
         assert!(range.end <= self.len);
-        Bytes::from_owner(Frozen { block: Arc::clone(&self.block), range })
+        SharedSlice { block: Arc::clone(&self.block), range }
+    }
+
+    /// The same as [`Bytes`].
+    #[must_use]
+    pub fn slice(&self, range: Range<usize>) -> Bytes {
+        Bytes::from_owner(self.share(range))
     }
 
     /// The written bytes.
@@ -307,13 +313,19 @@ impl fmt::Debug for AlignedSlice {
     }
 }
 
-/// The owner behind shared bytes.
-struct Frozen {
+/// Bytes that never change. Unlike [`Bytes`], it needs no allocation.
+pub struct SharedSlice {
     block: Arc<Block>,
     range: Range<usize>,
 }
 
-impl AsRef<[u8]> for Frozen {
+impl fmt::Debug for SharedSlice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SharedSlice").field("len", &self.range.len()).finish_non_exhaustive()
+    }
+}
+
+impl AsRef<[u8]> for SharedSlice {
     fn as_ref(&self) -> &[u8] {
         self.block.slice(self.range.clone())
     }

@@ -53,6 +53,6 @@ pub trait StreamSocket: 'static {
         bytes: BytesMut,
         len_min: usize,
     ) -> impl Future<Output = io::Result<(BytesMut, usize)>>;
-    /// Sends all parts in order. If the future is dropped before it ends, the connection cannot send any more.
-    fn send(&self, parts: Vec<Bytes>) -> impl Future<Output = io::Result<()>>;
+    /// Sends all parts in order, and returns their empty list. If the future is dropped before it ends, the connection cannot send any more.
+    fn send(&self, parts: Vec<Bytes>) -> impl Future<Output = io::Result<Vec<Bytes>>>;
 }

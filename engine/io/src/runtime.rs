@@ -17,7 +17,7 @@ use rustix::thread::{CpuSet, sched_setaffinity};
 use super::backend::Backend;
 use super::host_check::{StartError, check_io_uring_support};
 use super::ring::locked_memory::create_patiently;
-use super::ring::reactor::{ShardTask, start_reactor};
+use super::ring::reactor::{ShardTask, run_without_glommio, start_reactor};
 use super::ring::{Ring, RingEnv, RingOptions, RingWaker};
 use super::task_panic::exit_after_panic;
 use crate::env::Env;
@@ -216,7 +216,7 @@ fn run_shard(
     if released.recv().is_err() {
         return;
     }
-    let own_executor = env.ring().executor().cloned();
+    let ring = env.ring().clone();
     let shard = async move {
         let ring = env.ring().clone();
         start_reactor(&ring);
@@ -226,9 +226,9 @@ fn run_shard(
         }
     };
     // Tasks catch their own panics. This catches those of the reactor, and of the executor itself.
-    let run = catch_unwind(AssertUnwindSafe(|| match (&glommio, own_executor) {
-        (Some(executor), _) => executor.run(shard),
-        (None, executor) => executor.expect("without glommio, the ring has an executor").run(shard),
+    let run = catch_unwind(AssertUnwindSafe(|| match &glommio {
+        Some(executor) => executor.run(shard),
+        None => run_without_glommio(&ring, shard),
     }));
     if run.is_err() {
         exit_after_panic();

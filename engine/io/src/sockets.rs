@@ -164,7 +164,7 @@ impl StreamSocket for EnvStream {
         dispatch!(self, it => it.recv_into(bytes, len_min).await)
     }
 
-    async fn send(&self, parts: Vec<Bytes>) -> io::Result<()> {
+    async fn send(&self, parts: Vec<Bytes>) -> io::Result<Vec<Bytes>> {
         dispatch!(self, it => it.send(parts).await)
     }
 }

@@ -8,11 +8,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_base::limits::{CHUNK_BYTES, REUSED_CHECKSUM_BYTES_MIN};
+use millrace_base::Few;
+use millrace_base::limits::{CHUNK_BYTES, COPIED_SLICE_DIVISOR, REUSED_CHECKSUM_BYTES_MIN};
 use millrace_formats::record::crc;
 use millrace_formats::record::layout::{ATTRIBUTES, CRC, MAGIC, MAGIC_AT};
 use millrace_formats::types::{Offset, TimestampMs};
-use millrace_io::memory::{AlignedSlice, Chunk, Pool, align_down};
+use millrace_io::memory::{AlignedSlice, Chunk, Pool, SharedSlice, align_down};
 
 /// Position of a batch of the tail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -133,8 +134,9 @@ impl Tail {
     /// processor's cache at every step.
     fn partition_point(&self, is_before: impl Fn(&BatchPosition) -> bool) -> usize {
         const RECENT_BATCHES: usize = 8;
-        match self.batches.iter().rev().take(RECENT_BATCHES).position(&is_before) {
-            Some(later) => self.batches.len() - later,
+        let len = self.batches.len();
+        match (len.saturating_sub(RECENT_BATCHES)..len).rfind(|at| is_before(&self.batches[*at])) {
+            Some(last) => last + 1,
             None => self.batches.partition_point(is_before),
         }
     }
@@ -183,6 +185,24 @@ impl Tail {
     #[must_use]
     pub fn slices(&self, from: u64, to: u64) -> Vec<Bytes> {
         self.chunk_ranges(from, to).map(|(chunk, range)| chunk.slice(range)).collect()
+    }
+
+    /// The same for a response, which may be held for long. See [`is_copied`].
+    #[must_use]
+    pub fn slices_for_reader(&self, from: u64, to: u64) -> Few<Bytes> {
+        let slices = self.chunk_ranges(from, to).map(|(chunk, range)| {
+            match is_copied(range.len(), CHUNK_BYTES.get()) {
+                true => Bytes::copy_from_slice(&chunk.as_slice()[range]),
+                false => chunk.slice(range),
+            }
+        });
+        slices.collect()
+    }
+
+    /// The same for another shard, which copies them soon.
+    #[must_use]
+    pub fn share(&self, from: u64, to: u64) -> Few<SharedSlice> {
+        self.chunk_ranges(from, to).map(|(chunk, range)| chunk.share(range)).collect()
     }
 
     /// Copies the bytes from one position to another into `target`, which has space for them.
@@ -239,12 +259,10 @@ impl Tail {
         assert!(from <= to);
         assert!(to <= self.end);
         assert!(from == to || from >= self.chunks_start, "the range is in memory");
-        let first = (from - self.chunks_start.min(from)) / CHUNK_BYTES.get() as u64;
-        self.chunks.iter().enumerate().skip(index(first)).map_while(move |(i, chunk)| {
-            let start = self.chunks_start + (i * CHUNK_BYTES.get()) as u64;
-            let begin = from.max(start) - start;
-            let end = to.min(start + CHUNK_BYTES.get() as u64).checked_sub(start)?;
-            (begin < end).then(|| (chunk, index(begin)..index(end)))
+        let (size, len) = (CHUNK_BYTES.get(), index(to - from));
+        let from = if len == 0 { 0 } else { index(from - self.chunks_start) };
+        (from / size..(from + len).div_ceil(size)).map(move |i| {
+            (&self.chunks[i], from.saturating_sub(i * size)..size.min(from + len - i * size))
         })
     }
 
@@ -300,6 +318,11 @@ impl Tail {
         }
         released
     }
+}
+
+/// Whether a reader gets a copy of `len` bytes, because a slice would pin their whole block of memory.
+pub(crate) const fn is_copied(len: usize, block_bytes: usize) -> bool {
+    len < block_bytes / COPIED_SLICE_DIVISOR
 }
 
 /// A position within memory as an index.

@@ -77,6 +77,9 @@ impl<W> PendingAcks<W> {
 }
 
 fn insert<W>(queue: &mut AckQueue<W>, end: Offset, waiter: W) {
+    if queue.back().is_none_or(|(newest, _)| *newest <= end) {
+        return queue.push_back((end, waiter));
+    }
     // A duplicate may wait for an older offset than the newest waiter.
     let at = queue.partition_point(|(other, _)| *other <= end);
     queue.insert(at, (end, waiter));

@@ -1,6 +1,7 @@
 //! Finds records for readers, either in memory or as a plan to read them from segment files.
 
 use bytes::Bytes;
+use millrace_base::Few;
 use millrace_base::inject_fault;
 use millrace_formats::types::{LeaderEpoch, Offset, TimestampMs};
 
@@ -16,7 +17,7 @@ pub enum Found {
     /// In memory.
     Memory {
         /// Whole batches.
-        records: Vec<Bytes>,
+        records: Few<Bytes>,
         /// Offset after the last one.
         next_offset: Offset,
     },
@@ -408,5 +409,5 @@ fn find_in_tail(
         };
         next.map_or(visible, |next| (next.position, next.base_offset))
     };
-    Found::Memory { records: tail.slices(from, to), next_offset }
+    Found::Memory { records: tail.slices_for_reader(from, to), next_offset }
 }

@@ -44,7 +44,13 @@ impl<T> Outbox<T> {
     }
 
     /// Wakes the shards that have new messages. Returns whether a queue is full.
+    #[inline]
     pub fn flush(&mut self) -> bool {
+        !self.dirty.is_empty() && self.flush_dirty()
+    }
+
+    #[inline(never)]
+    fn flush_dirty(&mut self) -> bool {
         self.dirty.retain(|shard| {
             let Some(Some(queue)) = self.queues.get_mut(usize::from(*shard)) else { return false };
             while let Some(message) = queue.overflow.pop_front() {

@@ -40,29 +40,37 @@ impl ReplySlots {
     pub fn resolve(&self, index: usize, reply: Reply) {
         let mut slots = self.slots.borrow_mut();
         let Some(slot) = slots.get_mut(index) else { return };
-        match std::mem::take(slot) {
+        match slot {
             Slot::Waiting(waker) => {
+                let waker = waker.take();
                 *slot = Slot::Ready(reply);
                 drop(slots);
                 if let Some(waker) = waker {
                     waker.wake();
                 }
             }
-            Slot::Abandoned => self.free.borrow_mut().push(index),
-            other => *slot = other,
+            Slot::Abandoned => {
+                *slot = Slot::Free;
+                self.free.borrow_mut().push(index);
+            }
+            Slot::Free | Slot::Ready(_) => {}
         }
     }
 
     /// Takes the reply, which frees the slot, or else lets it wake the caller.
+    #[inline]
     pub fn poll(&self, index: usize, waker: &Waker) -> Poll<Reply> {
         let mut slots = self.slots.borrow_mut();
         let slot = slots.get_mut(index).expect("a pending call has a slot");
-        if let Slot::Ready(reply) = std::mem::take(slot) {
-            self.free.borrow_mut().push(index);
-            return Poll::Ready(reply);
+        if let Slot::Waiting(waiter) = slot {
+            *waiter = Some(waker.clone());
+            return Poll::Pending;
         }
-        *slot = Slot::Waiting(Some(waker.clone()));
-        Poll::Pending
+        self.free.borrow_mut().push(index);
+        let Slot::Ready(reply) = std::mem::take(slot) else {
+            unreachable!("the caller owns its slot")
+        };
+        Poll::Ready(reply)
     }
 
     /// The caller does not want the reply any more.

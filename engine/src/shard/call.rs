@@ -6,6 +6,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use millrace_base::Few;
 use millrace_base::typed_call::{TypedCall, typed_calls};
 pub use millrace_coordinators::coordinator::CoordinatorError;
 use millrace_coordinators::coordinator::Token;
@@ -110,7 +111,7 @@ typed_calls! {
     /// Prepares partitions for transactional writes. Each result is what the write has to present, if it is not refused.
     BeginVerification(BeginVerification) -> Vec<Result<Verification, AppendError>>,
     /// Reads records without waiting for new ones. The results have the order of the items.
-    Read(Read) -> Vec<Result<ReadPart, ReadError>>,
+    Read(Read) -> Few<Result<ReadPart, ReadError>>,
     /// Looks up offsets.
     ListOffsets(ListOffsets) -> Vec<Result<OffsetAndTimestamp, ReadError>>,
     /// Looks up where leader epochs end (KIP-101).
@@ -200,7 +201,7 @@ pub struct CallServer(pub Box<dyn Any + Send>);
 #[derive(Debug)]
 pub struct AppendReply {
     /// One result per item, in order.
-    pub results: Vec<Result<Appended, AppendError>>,
+    pub results: Few<Result<Appended, AppendError>>,
     /// When the append reached which stage; none if nothing of it had to become durable.
     pub times: Option<AppendTimes>,
 }
@@ -259,7 +260,7 @@ pub struct CallGroup {
     /// The partition of `__consumer_offsets`.
     pub partition: i32,
     /// What the coordinator shall do.
-    pub call: GroupCall,
+    pub call: Box<GroupCall>,
 }
 
 /// A call to the transaction coordinator behind one partition of `__transaction_state`.
@@ -338,7 +339,7 @@ pub enum Acks {
 #[derive(Debug)]
 pub struct Append {
     /// The batches.
-    pub items: Vec<AppendItem>,
+    pub items: Few<AppendItem>,
     /// When to reply.
     pub acks: Acks,
     /// How long to wait for followers ([`Acks::All`]). Milliseconds.
@@ -420,7 +421,7 @@ pub struct FollowerId {
 #[derive(Debug)]
 pub struct Read {
     /// What to read. The first items are served first.
-    pub items: Vec<ReadItem>,
+    pub items: Few<ReadItem>,
     /// Maximum size of the result. Bytes.
     pub bytes_max: usize,
     /// Whether the first batch is returned even if it exceeds the limits.
@@ -435,7 +436,13 @@ impl Read {
     /// Reads one partition as a consumer. The first batch may exceed the limits.
     #[must_use]
     pub fn one(item: ReadItem, bytes_max: usize, isolation: Isolation) -> Self {
-        Self { items: vec![item], bytes_max, needs_one: true, isolation, reader: Reader::default() }
+        Self {
+            items: Few::One(item),
+            bytes_max,
+            needs_one: true,
+            isolation,
+            reader: Reader::default(),
+        }
     }
 }
 
@@ -460,7 +467,7 @@ pub struct ReadItem {
 #[derive(Debug, Clone, Default)]
 pub struct ReadPart {
     /// Whole batches in order. Empty at the end of the log.
-    pub records: Vec<Bytes>,
+    pub records: Few<Bytes>,
     /// Total size of the records. Bytes.
     pub bytes: usize,
     /// Memory that cannot be reused while the records are held. Bytes.

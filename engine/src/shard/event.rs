@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use millrace_base::Few;
 use millrace_coordinators::coordinator::{Markers, SendError, SendId};
 use millrace_formats::record::control::ControlRecord;
 use millrace_formats::record::convert::Compression;
@@ -444,7 +445,7 @@ pub struct WalWrite {
     /// Its position in the log.
     pub position: WalPosition,
     /// The superblock if the entry starts a file, and the entry.
-    pub slices: Vec<AlignedSlice>,
+    pub slices: Few<AlignedSlice>,
 }
 
 /// A partition to be created or recovered.

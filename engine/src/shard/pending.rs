@@ -1,7 +1,8 @@
 //! Calls whose items complete one by one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, VecDeque};
 
+use millrace_base::Few;
 use millrace_formats::types::{Offset, Verification};
 
 use super::call::{
@@ -12,6 +13,9 @@ use super::call::{
 use super::read::PendingDiskRead;
 use super::stages::AppendTimes;
 use crate::partition::AppendError;
+
+/// Unused room for this many calls is not worth freeing.
+const SPARE_CALLS: usize = 128;
 
 /// The place of an item's result: the number of its call and the index in it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,14 +31,18 @@ pub struct CallItem {
 #[derive(Debug)]
 pub struct PendingCalls<C, T, X = ()> {
     next: u64,
-    waiting: BTreeMap<u64, PendingCall<C, T, X>>,
+    /// Sorted by their numbers. Calls that complete before earlier ones leave gaps.
+    waiting: VecDeque<Numbered<C, T, X>>,
+    gaps: usize,
 }
+
+type Numbered<C, T, X> = (u64, Option<PendingCall<C, T, X>>);
 
 #[derive(Debug)]
 struct PendingCall<C, T, X> {
     reply: ReplyTo<C>,
     context: X,
-    items: Vec<Option<T>>,
+    items: Few<Option<T>>,
     left: usize,
 }
 
@@ -69,7 +77,7 @@ pub struct PendingQueries {
 
 impl<C, T, X> Default for PendingCalls<C, T, X> {
     fn default() -> Self {
-        Self { next: 0, waiting: BTreeMap::new() }
+        Self { next: 0, waiting: VecDeque::new(), gaps: 0 }
     }
 }
 
@@ -86,21 +94,22 @@ impl<C, T, X> PendingCalls<C, T, X> {
         &mut self,
         reply: ReplyTo<C>,
         context: X,
-        items: Vec<Option<T>>,
-    ) -> Option<(ReplyTo<C>, Vec<T>)> {
+        items: Few<Option<T>>,
+    ) -> Option<(ReplyTo<C>, Few<T>)> {
         let left = items.iter().filter(|item| item.is_none()).count();
         let id = self.next;
         self.next += 1;
         if left == 0 {
             return Some((reply, completed(items)));
         }
-        self.waiting.insert(id, PendingCall { reply, context, items, left });
+        self.waiting.push_back((id, Some(PendingCall { reply, context, items, left })));
         None
     }
 
     /// Completes an item. Returns the caller, the context and all items if it was the last one.
-    pub fn complete_item(&mut self, place: CallItem, result: T) -> Option<(ReplyTo<C>, X, Vec<T>)> {
-        let waiting = self.waiting.get_mut(&place.call)?;
+    pub fn complete_item(&mut self, place: CallItem, result: T) -> Option<(ReplyTo<C>, X, Few<T>)> {
+        let entry = self.entry(place.call)?;
+        let waiting = entry.as_mut()?;
         let item = waiting.items.get_mut(place.slot)?;
         if item.is_some() {
             return None;
@@ -110,24 +119,48 @@ impl<C, T, X> PendingCalls<C, T, X> {
         if waiting.left > 0 {
             return None;
         }
-        let waiting = self.waiting.remove(&place.call)?;
+        let waiting = entry.take()?;
+        self.close_gaps();
         Some((waiting.reply, waiting.context, completed(waiting.items)))
     }
 
     /// The additional data of a waiting call.
     pub fn context_mut(&mut self, id: u64) -> Option<&mut X> {
-        self.waiting.get_mut(&id).map(|waiting| &mut waiting.context)
+        self.entry(id)?.as_mut().map(|waiting| &mut waiting.context)
     }
 
     /// The additional data of all waiting calls from number `first` on.
     pub fn contexts_from(&mut self, first: u64) -> impl Iterator<Item = &mut X> {
-        self.waiting.range_mut(first..).map(|(_, waiting)| &mut waiting.context)
+        let later = self.waiting.iter_mut().rev().take_while(move |(id, _)| *id >= first);
+        later.filter_map(|(_, waiting)| Some(&mut waiting.as_mut()?.context))
+    }
+
+    fn entry(&mut self, id: u64) -> Option<&mut Option<PendingCall<C, T, X>>> {
+        let mut at = id.checked_sub(self.waiting.front()?.0)? as usize;
+        if self.waiting.get(at).is_none_or(|(found, _)| *found != id) {
+            at = self.waiting.binary_search_by_key(&id, |(id, _)| *id).ok()?;
+        }
+        self.waiting.get_mut(at).map(|(_, waiting)| waiting)
+    }
+
+    /// Counts a new gap. Gaps must not pile up behind a call that waits for long.
+    fn close_gaps(&mut self) {
+        self.gaps += 1;
+        while self.waiting.pop_front_if(|(_, waiting)| waiting.is_none()).is_some() {
+            self.gaps -= 1;
+        }
+        if self.gaps > SPARE_CALLS.max(self.waiting.len() / 2) {
+            self.waiting.retain(|(_, waiting)| waiting.is_some());
+            self.gaps = 0;
+        }
+        if self.waiting.capacity() > 4 * SPARE_CALLS.max(self.waiting.len()) {
+            self.waiting.shrink_to(self.waiting.capacity() / 2);
+        }
     }
 }
 
-/// Unlike `flatten`, `map_while` reuses the allocation.
-fn completed<T>(items: Vec<Option<T>>) -> Vec<T> {
-    items.into_iter().map_while(|item| item).collect()
+fn completed<T>(items: Few<Option<T>>) -> Few<T> {
+    items.map(|item| item.expect("all items have completed"))
 }
 
 #[cfg(test)]
@@ -137,17 +170,37 @@ mod tests {
     use super::*;
     use crate::shard::call::Caller;
 
+    fn reply() -> ReplyTo<Append> {
+        ReplyTo::new(Caller { shard: 0, token: Token(1) })
+    }
+
     #[test]
     fn a_call_completes_with_its_last_item() {
-        let reply = || ReplyTo::<Append>::new(Caller { shard: 0, token: Token(1) });
         let mut pending: PendingCalls<Append, char> = PendingCalls::default();
-        assert_eq!(pending.add(reply(), (), vec![Some('a')]), Some((reply(), vec!['a'])));
+        assert_eq!(*pending.add(reply(), (), Few::One(Some('a'))).unwrap().1, ['a']);
         let call = pending.next();
         let place = |slot| CallItem { call, slot };
-        assert_eq!(pending.add(reply(), (), vec![None, Some('b'), None]), None);
-        assert_eq!(pending.complete_item(place(2), 'c'), None);
-        assert_eq!(pending.complete_item(place(2), 'x'), None);
-        assert_eq!(pending.complete_item(place(0), 'a'), Some((reply(), (), vec!['a', 'b', 'c'])));
-        assert_eq!(pending.complete_item(place(0), 'a'), None);
+        assert!(pending.add(reply(), (), vec![None, Some('b'), None].into()).is_none());
+        assert!(pending.complete_item(place(2), 'c').is_none());
+        assert!(pending.complete_item(place(2), 'x').is_none());
+        let (to, (), items) = pending.complete_item(place(0), 'a').unwrap();
+        assert_eq!((to, &*items), (reply(), &['a', 'b', 'c'][..]));
+        assert!(pending.complete_item(place(0), 'a').is_none());
+    }
+
+    #[test]
+    fn stalled_calls_keep_no_memory_of_later_ones() {
+        let mut pending: PendingCalls<Append, (), u64> = PendingCalls::default();
+        for call in 0..10_000 {
+            pending.add(reply(), call, Few::One(None));
+            if call % 1_000 != 0 {
+                assert_eq!(pending.complete_item(CallItem { call, slot: 0 }, ()).unwrap().1, call);
+            }
+            assert!(pending.waiting.len() <= 10 + SPARE_CALLS);
+        }
+        for call in (0..10).rev().map(|it| it * 1_000) {
+            assert_eq!(pending.complete_item(CallItem { call, slot: 0 }, ()).unwrap().1, call);
+        }
+        assert_eq!((pending.waiting.len(), pending.gaps), (0, 0));
     }
 }

@@ -96,6 +96,11 @@ impl Shard {
         TIMERS.iter().map(|timer| (timer.deadline)(self)).fold(Nanos::NEVER, Nanos::min)
     }
 
+    /// When the last iteration has started.
+    pub(crate) const fn last_iteration(&self) -> Nanos {
+        self.last_iteration
+    }
+
     /// Schedules the periodic work that this iteration made necessary. It has started at `now`.
     pub fn schedule(&mut self, now: Clock) {
         self.last_iteration = now.monotonic;

@@ -11,7 +11,7 @@ mod lru_cache;
 mod open_files;
 pub(crate) mod read;
 pub mod recovery;
-mod scheduler;
+pub(crate) mod scheduler;
 mod sealed_files;
 mod tiering;
 mod transaction_indexes;

@@ -77,6 +77,12 @@ pub struct DelayedFetch {
     counts_bytes: bool,
 }
 
+impl Drop for DelayedFetch {
+    fn drop(&mut self) {
+        self.logs.iter().for_each(|log| self.subscriber.leave(log.item.partition));
+    }
+}
+
 impl DelayedFetch {
     /// Begins to wait for `bytes_min` bytes, and for at least one.
     #[must_use]
@@ -96,7 +102,7 @@ impl DelayedFetch {
             counts_bytes: bytes_min > 1,
         };
         for at in 0..fetch.logs.len() {
-            fetch.subscriber.subscribe(fetch.logs[at].item.partition);
+            fetch.subscriber.join(fetch.logs[at].item.partition);
             fetch.count(at);
         }
         fetch

@@ -1,13 +1,12 @@
 //! The owner's side: keeps the views of its logs current, and sends notices.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use millrace_base::inject_fault;
-use millrace_formats::types::{ShardId, TopicPartition};
+use millrace_formats::types::ShardId;
 
 use super::view::{LogView, News, Notice};
+use crate::partition_map::PartitionMap;
 use crate::shard::Shard;
 use crate::shard::log_state::{Audience, LogChanges, LogState};
 
@@ -16,7 +15,7 @@ use crate::shard::log_state::{Audience, LogChanges, LogState};
 pub struct Publisher {
     shard: ShardId,
     shards: ShardId,
-    logs: BTreeMap<TopicPartition, Published>,
+    logs: PartitionMap<Published>,
     /// Empty between two iterations.
     changes: LogChanges,
 }
@@ -40,7 +39,7 @@ impl Publisher {
     /// The publisher of `shard`, which is one of `shards`.
     #[must_use]
     pub fn new(shard: ShardId, shards: ShardId) -> Self {
-        Self { shard, shards, logs: BTreeMap::new(), changes: LogChanges::default() }
+        Self { shard, shards, logs: PartitionMap::default(), changes: LogChanges::default() }
     }
 
     /// Publishes what an iteration has changed. This must precede its replies, so that no client sees a view that is older than a reply.
@@ -50,25 +49,26 @@ impl Publisher {
         let owner = self.shard;
         for (id, reader, audience) in read.drain(..) {
             // A read in the iteration in which the log has opened needs the new view.
-            if let Entry::Occupied(known) = self.logs.entry(id)
-                && known.get().state.phase.is_opening
+            if self.logs.get(&id).is_some_and(|known| known.state.phase.is_opening)
                 && shard.log_state(id).is_some_and(|state| !state.phase.is_opening)
+                && let Some(known) = self.logs.remove(&id)
             {
-                known.remove().close(owner, |shard, news| send(shard, Notice::of(id, news)));
+                known.close(owner, |shard, news| send(shard, Notice::of(id, news)));
             }
-            let log = match self.logs.entry(id) {
-                Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(new) => {
+            let log = match self.logs.get_mut(&id) {
+                Some(known) => known,
+                None => {
                     let Some(state) = shard.log_state(id) else {
                         send(reader, Notice::of(id, News::View(owner, None)));
                         continue;
                     };
                     let view = Arc::new(LogView::new(state, self.shards));
-                    new.insert(Published {
+                    let (holders, followers) = Default::default();
+                    self.logs.get_or_insert_with(id, || Published {
                         state,
                         view,
-                        holders: Vec::new(),
-                        followers: Vec::new(),
+                        holders,
+                        followers,
                     })
                 }
             };

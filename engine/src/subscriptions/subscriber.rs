@@ -1,26 +1,44 @@
 //! The readers' side: the views that a shard has, and its readers that wait.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 
+use millrace_base::Few;
 use millrace_formats::types::{ShardId, TopicPartition};
 
 use super::view::{LogView, News, Notice, Subject};
+use crate::partition_map::PartitionMap;
 use crate::shard::log_state::{Audience, LogState};
+
+/// A log without subscribers keeps room for this many.
+const KEPT_SUBSCRIBERS_MAX: usize = 8;
 
 /// The subscriptions of one shard.
 #[derive(Debug, Default)]
 pub struct Subscriptions {
     shard: ShardId,
-    /// While a partition moves to another log directory, two owners may have a view of it.
-    views: RefCell<BTreeMap<(TopicPartition, ShardId), Arc<LogView>>>,
+    logs: RefCell<PartitionMap<KnownLog>>,
     inboxes: RefCell<BTreeMap<u64, Inbox>>,
-    by_partition: RefCell<BTreeSet<(TopicPartition, Audience, u64)>>,
     last_number: Cell<u64>,
+}
+
+/// A log with a view or a subscriber.
+#[derive(Debug, Default)]
+struct KnownLog {
+    /// While a partition moves to another log directory, two owners may have a view of it.
+    views: Few<(ShardId, Arc<LogView>)>,
+    /// Sorted. Consumers mostly join at the end, and leave from the start.
+    subscribers: VecDeque<(Audience, u64)>,
+}
+
+impl KnownLog {
+    fn view(&self, owner: ShardId) -> Option<&LogView> {
+        self.views.iter().find(|(of, _)| *of == owner).map(|(_, view)| &**view)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -41,8 +59,18 @@ impl Subscriptions {
 
     /// The current state of a log, if this shard has read it in its present phase.
     #[must_use]
+    #[inline]
     pub fn log_state(&self, id: TopicPartition, owner: ShardId) -> Option<LogState> {
-        self.views.borrow().get(&(id, owner))?.load()
+        self.logs.borrow().get(&id)?.view(owner)?.load()
+    }
+
+    fn change_log(&self, id: TopicPartition, change: impl FnOnce(&mut KnownLog)) {
+        let mut logs = self.logs.borrow_mut();
+        let log = logs.get_or_insert_with(id, KnownLog::default);
+        change(log);
+        if log.views.is_empty() && log.subscribers.is_empty() {
+            logs.remove(&id);
+        }
     }
 
     /// Creates a subscriber without partitions.
@@ -62,18 +90,19 @@ impl Subscriptions {
         };
         let (first, last, is_urgent) = match news {
             News::View(owner, view) => {
-                let mut views = self.views.borrow_mut();
-                match view {
-                    Some(view) => views.insert((id, owner), view),
-                    None => views.remove(&(id, owner)),
-                };
+                self.change_log(id, |log| {
+                    log.views.retain(|(of, _)| *of != owner);
+                    view.into_iter().for_each(|view| log.views.push((owner, view)));
+                });
                 (Audience::Consumers, Audience::Followers, true)
             }
             News::Records(audience) => (audience, audience, true),
             News::Offsets => (Audience::Followers, Audience::Followers, false),
         };
-        for (.., number) in self.by_partition.borrow().range((id, first, 0)..=(id, last, u64::MAX))
-        {
+        let logs = self.logs.borrow();
+        let Some(KnownLog { subscribers, .. }) = logs.get(&id) else { return };
+        let later = subscribers.range(subscribers.partition_point(|(of, _)| *of < first)..);
+        for (_, number) in later.take_while(|(of, _)| *of <= last) {
             self.deliver(*number, Some(id), is_urgent);
         }
     }
@@ -128,20 +157,46 @@ impl Subscriber {
     /// Adds a partition.
     pub fn subscribe(&mut self, id: TopicPartition) {
         if self.partitions.insert(id) {
-            self.all.by_partition.borrow_mut().insert((id, self.audience, self.number));
+            self.join(id);
         }
     }
 
     /// Removes a partition.
     pub fn unsubscribe(&mut self, id: TopicPartition) {
         self.partitions.remove(&id);
-        self.all.by_partition.borrow_mut().remove(&(id, self.audience, self.number));
+        self.leave(id);
+    }
+
+    /// Adds a partition for a caller that has a list of them, and leaves each before it drops the subscriber.
+    pub(super) fn join(&self, id: TopicPartition) {
+        let own = (self.audience, self.number);
+        self.all.change_log(id, |KnownLog { subscribers, .. }| {
+            if subscribers.back().is_none_or(|last| *last < own) {
+                subscribers.push_back(own);
+            } else if let Err(at) = subscribers.binary_search(&own) {
+                subscribers.insert(at, own);
+            }
+        });
+    }
+
+    pub(super) fn leave(&self, id: TopicPartition) {
+        let own = (self.audience, self.number);
+        self.all.change_log(id, |KnownLog { subscribers, .. }| {
+            if subscribers.pop_front_if(|first| *first == own).is_none()
+                && let Ok(at) = subscribers.binary_search(&own)
+            {
+                subscribers.remove(at);
+            }
+            if subscribers.is_empty() && subscribers.capacity() > KEPT_SUBSCRIBERS_MAX {
+                *subscribers = VecDeque::new();
+            }
+        });
     }
 
     /// Returns the state of a log. A consumer that has subscribed learns of the next records after it.
     pub(super) fn watch(&self, id: TopicPartition, owner: ShardId) -> Option<LogState> {
-        let views = self.all.views.borrow();
-        let view = views.get(&(id, owner))?;
+        let logs = self.all.logs.borrow();
+        let view = logs.get(&id)?.view(owner)?;
         view.request_notice(self.all.shard);
         view.load()
     }
@@ -179,7 +234,7 @@ impl Subscriber {
 impl Drop for Subscriber {
     fn drop(&mut self) {
         for id in &self.partitions {
-            self.all.by_partition.borrow_mut().remove(&(*id, self.audience, self.number));
+            self.leave(*id);
         }
         let inbox = self.all.inboxes.borrow_mut().remove(&self.number);
         drop(inbox);

@@ -46,6 +46,7 @@ pub(super) struct LogView {
 
 /// Readers load the values in this order, and the owner stores them in the opposite one. So a reader that overlaps with the owner still
 /// finds the offsets in order, no position beyond its offset, and an epoch that lasts up to the end.
+#[inline]
 fn values_of(state: &mut LogState) -> [&mut i64; 12] {
     [
         &mut state.mean_bytes,
@@ -74,6 +75,7 @@ impl LogView {
     }
 
     /// `None` once the phase is over.
+    #[inline]
     pub fn load(&self) -> Option<LogState> {
         let mut state = LogState { phase: self.phase, ..LogState::default() };
         for (value, shared) in values_of(&mut state).into_iter().zip(&self.values) {

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use millrace_base::Few;
 use millrace_base::limits::{BLOCK_BYTES, OUT_OF_LINE_BYTES_MIN};
 use millrace_formats::record::crc;
 use millrace_formats::types::{LogId, Offset, ShardId};
@@ -13,8 +14,8 @@ use millrace_io::memory::{AlignedSlice, Buffer, Pool, align_down, align_up};
 
 use super::allocator::WalPosition;
 use super::format::{
-    EntryHeader, EntryItem, FORMAT_VERSION, Superblock, archive_bytes, entry_archive,
-    payload_offset, write_entry_header, write_superblock,
+    EntryHeader, EntryItem, FORMAT_VERSION, Superblock, archive_bytes, payload_offset,
+    serialize_entry_header, write_superblock,
 };
 
 /// A byte range of a segment that an entry records.
@@ -96,21 +97,29 @@ impl EntrySize {
 
 /// Builds an entry. Add exactly the ranges that it was sized for, in any order, then call [`EntryBuilder::finish`].
 #[derive(Debug)]
-pub struct EntryBuilder {
-    header: EntryHeader,
+pub struct EntryBuilder<'a> {
+    header: &'a mut EntryHeader,
     /// The superblock if the entry starts a file, then the header and the inline items.
     buffer: Buffer,
     /// Where the entry starts in the buffer.
     start: usize,
     /// Where the next inline item goes.
     inline_end: usize,
+    /// The end of the inline items that the checksum covers. One pass over many is faster.
+    checked_end: usize,
     out_of_line: Vec<AlignedSlice>,
 }
 
-impl EntryBuilder {
-    /// Starts an entry of the given size at a position that was allocated for it.
+impl<'a> EntryBuilder<'a> {
+    /// Starts an entry of the given size at a position that was allocated for it. It reuses the memory of `header`.
     #[must_use]
-    pub fn new(pool: &Arc<Pool>, shard: ShardId, position: WalPosition, size: EntrySize) -> Self {
+    pub fn new(
+        pool: &Arc<Pool>,
+        shard: ShardId,
+        position: WalPosition,
+        size: EntrySize,
+        header: &'a mut EntryHeader,
+    ) -> Self {
         let start = if position.begins_file { BLOCK_BYTES } else { 0 };
         let inline_section =
             usize::try_from(size.inline_section_bytes()).expect("an entry fits into a WAL file");
@@ -120,16 +129,17 @@ impl EntryBuilder {
             let block = buffer.as_mut_slice().get_mut(..start).expect("the buffer has this block");
             write_superblock(&Superblock { format_version, shard, file_sequence }, block);
         }
-        let header = EntryHeader {
+        header.items.clear();
+        *header = EntryHeader {
             file_sequence: position.file_sequence,
             entry_sequence: position.entry_sequence,
             entry_bytes: size.bytes(),
             payload_bytes: 0,
             payload_crc: 0,
-            items: Vec::with_capacity(size.item_count),
+            items: std::mem::take(&mut header.items),
         };
         let inline_end = start + payload_offset(archive_bytes(size.item_count));
-        Self { header, buffer, start, inline_end, out_of_line: Vec::new() }
+        Self { header, buffer, start, inline_end, checked_end: inline_end, out_of_line: Vec::new() }
     }
 
     /// Adds an inline range. `copy` fills the slice it gets with the range's bytes.
@@ -139,9 +149,8 @@ impl EntryBuilder {
         let target = self.buffer.as_mut_slice().get_mut(self.inline_end..end);
         let target = target.expect("the entry was sized for this range");
         copy(target);
-        let crc = crc::append(self.header.payload_crc, target);
         self.inline_end = end;
-        self.add_item(range, crc);
+        self.add_item(range);
     }
 
     /// Adds an out-of-line range with the blocks that hold it. `append_crc` takes the CRC-32C so far and returns it
@@ -153,13 +162,19 @@ impl EntryBuilder {
         append_crc: impl FnOnce(u32) -> u32,
     ) {
         assert!(range.is_out_of_line());
-        let crc = append_crc(self.header.payload_crc);
+        self.update_checksum();
+        self.header.payload_crc = append_crc(self.header.payload_crc);
         self.out_of_line.extend(blocks);
-        self.add_item(range, crc);
+        self.add_item(range);
     }
 
-    fn add_item(&mut self, range: &RedoRange, crc: u32) {
-        self.header.payload_crc = crc;
+    fn update_checksum(&mut self) {
+        let unchecked = &self.buffer.as_slice()[self.checked_end..self.inline_end];
+        self.header.payload_crc = crc::append(self.header.payload_crc, unchecked);
+        self.checked_end = self.inline_end;
+    }
+
+    fn add_item(&mut self, range: &RedoRange) {
         self.header.payload_bytes += range.bytes();
         self.header.items.push(range.to_entry_item());
     }
@@ -170,13 +185,13 @@ impl EntryBuilder {
     /// # Panics
     /// If the entry was sized for other ranges than were added.
     #[must_use]
-    pub fn finish(mut self) -> Vec<AlignedSlice> {
-        let archive = entry_archive(&self.header);
+    pub fn finish(mut self) -> Few<AlignedSlice> {
+        self.update_checksum();
         let target = self.buffer.as_mut_slice();
         let inline_section = target.len() - self.start;
-        let header_end = self.start + payload_offset(archive.len());
+        let header_end = self.start + payload_offset(archive_bytes(self.header.items.len()));
         let header = target.get_mut(self.start..header_end).expect("space for the header");
-        write_entry_header(&archive, header);
+        serialize_entry_header(self.header, header);
         target.get_mut(self.inline_end..).expect("the end of the inline section").fill(0);
         let out_of_line: usize = self.out_of_line.iter().map(AlignedSlice::len).sum();
         assert_eq!(
@@ -184,8 +199,11 @@ impl EntryBuilder {
             self.header.entry_bytes,
             "the entry has the size that was computed for it"
         );
-        let mut slices = vec![self.buffer.into_aligned_slice()];
-        slices.extend(self.out_of_line);
-        slices
+        let first = self.buffer.into_aligned_slice();
+        if self.out_of_line.is_empty() {
+            return Few::One(first);
+        }
+        self.out_of_line.insert(0, first);
+        self.out_of_line.into()
     }
 }

@@ -16,8 +16,10 @@
 //! the superblock, so the first entry left over from an earlier use ends the file. Checksums are CRC-32C.
 
 use millrace_base::limits::BLOCK_BYTES;
+use millrace_formats::record::crc;
 use millrace_io::memory::align_down;
 use rkyv::rancor::Error;
+use rkyv::ser::writer::Buffer;
 use rkyv::util::AlignedVec;
 use rkyv::{Archive, Deserialize, Serialize};
 
@@ -45,7 +47,7 @@ pub struct Superblock {
 }
 
 /// Describes the payload of an entry.
-#[derive(Debug, Clone, PartialEq, Eq, Archive, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct EntryHeader {
     /// The superblock's file sequence.
     pub file_sequence: u64,
@@ -114,16 +116,18 @@ pub enum FormatError {
 }
 
 fn write_frame(magic: u64, archive: &[u8], target: &mut [u8]) {
-    let length = u32::try_from(archive.len()).expect("headers are far smaller than 4 GiB");
+    target[FRAME_HEADER_BYTES..][..archive.len()].copy_from_slice(archive);
+    finish_frame(magic, archive.len(), target);
+}
+
+/// Writes what surrounds an archive of `length` bytes that is in its place.
+fn finish_frame(magic: u64, length: usize, target: &mut [u8]) {
     let (head, body) = target.split_at_mut(FRAME_HEADER_BYTES);
-    let fields = [
-        &magic.to_be_bytes()[..],
-        &length.to_be_bytes()[..],
-        &crc32c::crc32c(archive).to_be_bytes()[..],
-    ];
-    head.copy_from_slice(&fields.concat());
-    let (archived, padding) = body.split_at_mut(archive.len());
-    archived.copy_from_slice(archive);
+    let (archive, padding) = body.split_at_mut(length);
+    let length = u32::try_from(length).expect("headers are far smaller than 4 GiB");
+    head[..8].copy_from_slice(&magic.to_be_bytes());
+    head[8..12].copy_from_slice(&length.to_be_bytes());
+    head[12..].copy_from_slice(&crc::append(0, archive).to_be_bytes());
     padding.fill(0);
 }
 
@@ -136,7 +140,7 @@ pub(super) fn read_frame(magic: u64, source: &[u8]) -> Option<AlignedVec> {
         return None;
     }
     let archive = rest.get(..usize::try_from(u32::from_be_bytes(*length)).ok()?)?;
-    if crc32c::crc32c(archive) != u32::from_be_bytes(*crc) {
+    if crc::append(0, archive) != u32::from_be_bytes(*crc) {
         return None;
     }
     let mut aligned = AlignedVec::with_capacity(archive.len());
@@ -189,6 +193,14 @@ pub const fn archive_bytes(items: usize) -> usize {
 /// Writes the frame with an entry's header.
 pub fn write_entry_header(archive: &[u8], target: &mut [u8]) {
     write_frame(ENTRY_MAGIC, archive, target);
+}
+
+/// The same as [`write_entry_header`] of [`entry_archive`], without allocating.
+pub(super) fn serialize_entry_header(header: &EntryHeader, target: &mut [u8]) {
+    let writer = Buffer::from(&mut target[FRAME_HEADER_BYTES..]);
+    let archive = rkyv::api::high::to_bytes_in::<_, Error>(header, writer);
+    let length = archive.expect("the entry was sized for its header").len();
+    finish_frame(ENTRY_MAGIC, length, target);
 }
 
 /// Reads the header of the entry at the start of `source`, and the position of its inline items. None if there is

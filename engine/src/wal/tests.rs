@@ -43,7 +43,8 @@ fn build_entry(file_sequence: u64, entry_sequence: u64, ranges: &[(RedoRange, &[
         WalPosition { file: 0, position: 1, file_sequence, entry_sequence, begins_file: false };
     let pool = Pool::new(1 << 20);
     let size = ranges.iter().fold(EntrySize::default(), |size, (range, _)| size.with(range));
-    let mut entry = EntryBuilder::new(&pool, 3, position, size);
+    let mut header = Default::default();
+    let mut entry = EntryBuilder::new(&pool, 3, position, size, &mut header);
     for (range, bytes) in ranges {
         if range.is_out_of_line() {
             let start = (range.from % BLOCK_BYTES as u64) as usize;

@@ -260,13 +260,13 @@ pub async fn append_batch(
     let partition = partition(client, topic);
     let items = vec![AppendItem { partition, records }];
     let append = Append {
-        items,
+        items: items.into(),
         acks: Acks::All,
         timeout_ms: 30_000,
         origin: AppendOrigin::Client { zstd_allowed: true },
     };
     let mut reply = client.call(client.owner(partition), append).await;
-    reply.results.remove(0).map(|appended| appended.base_offset)
+    reply.results.pop().unwrap().map(|appended| appended.base_offset)
 }
 
 /// A consumer's read of one partition, without checks of epochs.
@@ -284,7 +284,13 @@ pub fn read_call(
         last_fetched_epoch: -1,
         log_start_offset: -1,
     };
-    Read { items: vec![item], bytes_max, needs_one: true, isolation, reader: Reader::default() }
+    Read {
+        items: vec![item].into(),
+        bytes_max,
+        needs_one: true,
+        isolation,
+        reader: Reader::default(),
+    }
 }
 
 /// Reads the batch that contains an offset, once its partition has opened.
@@ -320,7 +326,7 @@ pub async fn read_up_to(
 ) -> Result<ReadPart, ReadError> {
     loop {
         let read = read_call(partition, offset, bytes_max, Isolation::Uncommitted);
-        match client.call(client.owner(partition), read).await.remove(0) {
+        match client.call(client.owner(partition), read).await.pop().unwrap() {
             Err(ReadError::Opening) => sleep(client, 1).await,
             result => return result,
         }

@@ -57,7 +57,9 @@ async fn run_round(client: SimClient, round: i64) {
         items.push(AppendItem { partition: id, records });
     }
     let origin = AppendOrigin::Client { zstd_allowed: true };
-    let reply = client.call(0, Append { items, acks: Acks::All, timeout_ms: 30_000, origin }).await;
+    let reply = client
+        .call(0, Append { items: items.into(), acks: Acks::All, timeout_ms: 30_000, origin })
+        .await;
     for result in reply.results {
         assert_eq!(result.map(|appended| appended.base_offset), Ok(round));
     }

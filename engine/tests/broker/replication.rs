@@ -233,7 +233,7 @@ impl Node {
         let mut read = read_call(PARTITION, position.offset, bytes_max, Isolation::Uncommitted);
         read.items[0].leader_epoch = position.leader_epoch;
         read.items[0].last_fetched_epoch = position.last_epoch;
-        match self.call(read).remove(0) {
+        match self.call(read).pop().unwrap() {
             Ok(part) if let Some(end) = part.diverging => Fetched::Diverging(end),
             Ok(part) => Fetched::Records {
                 offset: position.offset,
@@ -292,7 +292,7 @@ impl Node {
 fn append(records: Bytes) -> Append {
     let items = vec![AppendItem { partition: PARTITION, records }];
     Append {
-        items,
+        items: items.into(),
         acks: Acks::Leader,
         timeout_ms: 30_000,
         origin: AppendOrigin::Client { zstd_allowed: true },
@@ -553,12 +553,12 @@ fn a_disk_that_cannot_read_is_taken_offline_if_others_have_its_partitions() {
         node.sim.add_fault(FaultRule::Next(OpKind::Read, ".log".to_owned(), Fault::Io));
         let read = || {
             let read = read_call(PARTITION, 0, 1, Isolation::LogEnd);
-            node.call(read).remove(0).map(|part| part.bytes > 0)
+            node.call(read).pop().unwrap().map(|part| part.bytes > 0)
         };
         assert_eq!(read(), Err(ReadError::Storage));
         assert_eq!(read(), Ok(true));
         assert_eq!(node.client.signals().disks.has_failed(0), is_replaceable);
-        let appended = node.call(append(batch(&node.sim, 1, 1))).results.remove(0);
+        let appended = node.call(append(batch(&node.sim, 1, 1))).results.pop().unwrap();
         assert_eq!(appended.is_err(), is_replaceable, "{appended:?}");
     }
 }

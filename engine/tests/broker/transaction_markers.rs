@@ -16,7 +16,7 @@ const PRODUCER_ID: i64 = 7;
 async fn append(client: &SimClient, records: Bytes, origin: AppendOrigin) {
     let partition = partition(client, "orders");
     let items = vec![AppendItem { partition, records }];
-    let append = Append { items, acks: Acks::All, timeout_ms: 30_000, origin };
+    let append = Append { items: items.into(), acks: Acks::All, timeout_ms: 30_000, origin };
     let reply = client.call(client.owner(partition), append).await;
     assert!(reply.results.iter().all(Result::is_ok), "{:?}", reply.results);
 }

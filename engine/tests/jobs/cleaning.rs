@@ -102,7 +102,7 @@ async fn read_values(shard: &TestShard) -> Values {
         let found = shard.partition.find(offset, 1 << 20, true, Isolation::Uncommitted).unwrap();
         let (records, next_offset) = match found {
             Found::End => return values,
-            Found::Memory { records, next_offset } => (records, next_offset),
+            Found::Memory { records, next_offset } => (Vec::from(records), next_offset),
             Found::Disk(plan) => {
                 let job = Job::Read { read: 1, slot: 0, dir: partition_dir(), plan };
                 match run_job(&shard.storage, job).await.pop() {

@@ -382,7 +382,8 @@ impl TestShard {
         let size = EntrySize::default().with(&range);
         let Some(position) = self.wal.allocate(size.bytes()) else { return false };
         self.wal.pin(PARTITION, position.file_sequence, end);
-        let mut entry = EntryBuilder::new(self.env.pool(), 0, position, size);
+        let mut header = Default::default();
+        let mut entry = EntryBuilder::new(self.env.pool(), 0, position, size, &mut header);
         if range.is_out_of_line() {
             let tail = &self.partition.active().tail;
             entry.add_out_of_line(&range, tail.aligned_slices(from, to).1, |crc| {

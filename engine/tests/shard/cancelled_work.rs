@@ -59,7 +59,7 @@ fn read(shard: &mut TestShard, result: Result<Option<Offset>, StorageError>) {
 
 fn fetch(shard: &mut TestShard, number: u64) {
     let call = OffsetFetchCall { group_id: "g".into(), ..OffsetFetchCall::default() };
-    shard.call(1, number, CallGroup { partition: 0, call: GroupCall::OffsetFetch(call) });
+    shard.call(1, number, CallGroup { partition: 0, call: Box::new(GroupCall::OffsetFetch(call)) });
 }
 
 fn fetched(shard: &TestShard, number: u64) -> Option<Offset> {
@@ -82,7 +82,11 @@ fn commit(shard: &mut TestShard, number: u64) {
         retention_ms: None,
         topics: vec![OffsetCommitTopic { name, topic_id, partitions: vec![offset] }],
     };
-    shard.call(1, number, CallGroup { partition: 0, call: GroupCall::OffsetCommit(call) });
+    shard.call(
+        1,
+        number,
+        CallGroup { partition: 0, call: Box::new(GroupCall::OffsetCommit(call)) },
+    );
 }
 
 #[test]

@@ -41,7 +41,7 @@ fn appends_of_a_partition_wait_for_its_conversion_in_order() {
     let (records, _) = convert_produce(&batch(9), &first.rules, first.target, 1_000).unwrap();
     let items = vec![AppendItem { partition: partition(0), records }];
     let origin = AppendOrigin::Client { zstd_allowed: true };
-    shard.call(1, 3, Append { items, acks: Acks::All, timeout_ms: 30_000, origin });
+    shard.call(1, 3, Append { items: items.into(), acks: Acks::All, timeout_ms: 30_000, origin });
     shard.commit_all(1);
     assert!(shard.replies.keys().all(|number| *number == 0), "{:?}", shard.replies);
 
@@ -119,7 +119,7 @@ fn batches_with_the_compression_of_the_topic_are_not_converted() {
     assert_ne!(BatchHeader::parse(&records).unwrap().attributes, 0);
     let items = vec![AppendItem { partition: partition(0), records }];
     let origin = AppendOrigin::Client { zstd_allowed: true };
-    shard.call(3, 2, Append { items, acks: Acks::All, timeout_ms: 30_000, origin });
+    shard.call(3, 2, Append { items: items.into(), acks: Acks::All, timeout_ms: 30_000, origin });
     shard.commit_all(3);
     assert_eq!(shard.base_offsets(2), Some(vec![Ok(1)]));
 }

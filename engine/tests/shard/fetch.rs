@@ -26,7 +26,7 @@ pub fn read(shard: &mut TestShard, number: u64, item: ReadItem) {
 
 pub fn read_at(shard: &mut TestShard, at: u64, number: u64, item: ReadItem) {
     let read = Read {
-        items: vec![item],
+        items: vec![item].into(),
         bytes_max: 1 << 20,
         needs_one: true,
         isolation: Isolation::Uncommitted,

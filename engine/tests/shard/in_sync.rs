@@ -101,7 +101,7 @@ fn read(
 ) -> Result<ReadPart, ReadError> {
     let (number, isolation) = (1_000_000 + at, Isolation::LogEnd);
     let read = Read {
-        items: vec![item],
+        items: vec![item].into(),
         bytes_max: 1 << 20,
         needs_one: true,
         isolation,
@@ -109,7 +109,7 @@ fn read(
     };
     shard.call(at, number, read);
     match shard.replies.remove(&number) {
-        Some(Reply::Read(mut parts)) => parts.remove(0),
+        Some(Reply::Read(mut parts)) => parts.pop().unwrap(),
         other => panic!("{other:?}"),
     }
 }
@@ -546,7 +546,7 @@ fn high_watermark_of_a_generation_holds_only_in_the_recovery_that_ends_it() {
             1,
             1,
             Read {
-                items: vec![item(50, -1)],
+                items: vec![item(50, -1)].into(),
                 bytes_max: 1,
                 needs_one: true,
                 isolation: Isolation::Uncommitted,

@@ -66,7 +66,11 @@ fn timestamps_are_estimated_from_memory() {
     let items =
         [30_000, 40_000].map(|at| AppendItem { partition: partition(0), records: batch_at(at) });
     let origin = AppendOrigin::Client { zstd_allowed: true };
-    shard.call(2, 1, Append { items: items.into(), acks: Acks::All, timeout_ms: 30_000, origin });
+    shard.call(
+        2,
+        1,
+        Append { items: Vec::from(items).into(), acks: Acks::All, timeout_ms: 30_000, origin },
+    );
     shard.commit_all(3);
     // Halfway through the first segment, whose begin is unknown; halfway through the second one; the two new batches.
     let offsets = [50, 149, 200, 201];

@@ -92,7 +92,7 @@ fn appends_that_write_nothing_have_no_times() {
     let mut shard = TestShard::new(2);
     let item = AppendItem { partition: partition(0), records: Bytes::new() };
     let append = Append {
-        items: vec![],
+        items: vec![].into(),
         acks: Acks::All,
         timeout_ms: 30_000,
         origin: AppendOrigin::Client { zstd_allowed: true },
@@ -100,7 +100,7 @@ fn appends_that_write_nothing_have_no_times() {
     shard.call(5, 1, append);
     assert_eq!(take_replies(&mut shard), [(1, None)]);
     let unknown = Append {
-        items: vec![AppendItem { partition: partition(9), ..item }],
+        items: vec![AppendItem { partition: partition(9), ..item }].into(),
         acks: Acks::All,
         timeout_ms: 30_000,
         origin: AppendOrigin::Client { zstd_allowed: true },

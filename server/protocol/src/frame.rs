@@ -7,6 +7,8 @@ use millrace_formats::codec::{EncodeError, Frame, Message, Writer};
 
 /// Length of the size prefix. Bytes.
 pub const SIZE_BYTES: usize = 4;
+/// The size of a buffer that is enough for most responses. Bytes.
+pub const RESPONSE_BYTES: usize = 256;
 
 /// The size of a frame is invalid. The connection must be closed, because the start of the next frame is
 /// unknown.
@@ -78,7 +80,19 @@ pub fn response_frame<M: Message>(
     request: &RequestHeader,
     response: &M,
 ) -> Result<Frame, EncodeError> {
-    let mut writer = Writer::framed(256);
+    write_response(request, response, Writer::framed(RESPONSE_BYTES))
+}
+
+/// Like [`response_frame`], with an empty writer for a frame.
+///
+/// # Errors
+/// As [`response_frame`].
+#[inline]
+pub fn write_response<M: Message>(
+    request: &RequestHeader,
+    response: &M,
+    mut writer: Writer,
+) -> Result<Frame, EncodeError> {
     put_response_header(request.api, request.version, request.correlation_id, &mut writer);
     response.encode(request.version, &mut writer);
     writer.finish()

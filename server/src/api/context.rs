@@ -20,10 +20,12 @@ use super::activity::Activity;
 use super::authorization::{AuditLog, Authorizer, configured_authorizer};
 use super::auto_create::Creations;
 use super::conditions::NodeConditions;
+use super::fetch::SpareLists;
 use super::init_producer_id::ProducerIds;
 use super::metadata_owner::MetadataOwner;
 use super::node_logins::NodeLogins;
 use super::peer::Peer;
+use super::produce::SpareMessages;
 use super::quotas::ClientQuotas;
 use super::relay::Reporter;
 use super::sasl::Authenticator;
@@ -33,6 +35,7 @@ use super::trends::Trends;
 use crate::cluster::throttle::ReplicationThrottle;
 use crate::controller::QuorumController;
 use crate::fetch_sessions::FetchSessions;
+use crate::frame_buffers::FrameBuffers;
 use crate::limits::{BROKER_REQUEST_RESERVE_BYTES, RESPONSE_MEMORY_DIVISOR};
 use crate::memory_budget::{FrameBudgets, MemoryBudget, ResponseMemory};
 use crate::metrics::{Counters, Metrics};
@@ -64,6 +67,7 @@ pub struct NodeContext {
     pub request_reserve: MemoryBudget,
     /// The memory for requests that cannot use their main budget.
     pub frame_budgets: FrameBudgets,
+    pub(crate) frame_buffers: FrameBuffers,
     /// Who decides changes of the metadata.
     pub(crate) metadata_owner: MetadataOwner,
 }
@@ -77,6 +81,8 @@ pub struct Broker {
     pub stages: RefCell<StageMetrics>,
     /// The incremental fetch sessions of all shards (KIP-227).
     pub fetch_sessions: Arc<FetchSessions>,
+    pub(super) fetch_lists: SpareLists,
+    pub(super) produce_messages: SpareMessages,
     pub(crate) started: Clock,
     pub(crate) pacer: RefCell<Pacer>,
     pub(super) producer_ids: RefCell<ProducerIds>,
@@ -148,6 +154,8 @@ impl Broker {
             )),
             stages: RefCell::default(),
             fetch_sessions: FetchSessions::new(config.fetch.sessions_max, client.shards().max(1)),
+            fetch_lists: SpareLists::default(),
+            produce_messages: SpareMessages::default(),
             producer_ids: RefCell::default(),
             creations: RefCell::default(),
             acceptor: OnceCell::new(),
@@ -196,6 +204,7 @@ impl NodeContext {
             metadata_owner: MetadataOwner::SingleNode,
             metrics: Metrics::new(counters),
             request_reserve: MemoryBudget::new(BROKER_REQUEST_RESERVE_BYTES),
+            frame_buffers: FrameBuffers::default(),
             frame_budgets: FrameBudgets::new(request_bytes),
         }
     }

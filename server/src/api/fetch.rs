@@ -11,25 +11,34 @@
 
 mod follower;
 mod held_back;
+mod lists;
 #[cfg(test)]
 mod stalled_disk_tests;
 mod subscription;
 
+use std::rc::Rc;
 use std::sync::Arc;
 
+use millrace_base::Few;
 use millrace_engine::shard::call::{FollowerId, Isolation, ReadError, ReadItem, ReadPart, Reader};
-use millrace_formats::codec::Records;
-use millrace_formats::types::{Nanos, TopicId, TopicPartition};
+use millrace_formats::codec::{self, Records, ZERO_COPY_BYTES_MIN};
+use millrace_formats::types::{Nanos, TopicPartition};
 use millrace_metadata::MetadataImage;
 use millrace_metadata::quota_kind::QuotaKind;
 use millrace_metadata::topics::TopicImage;
 
+pub(super) use self::lists::SpareLists;
+use self::lists::{FetchLists, release_frame};
 pub(super) use self::subscription::FollowerSubscription;
 use super::activity::{Role, Tally};
 use super::authorization::{Operation, Resource};
-use super::{Broker, RequestContext};
+use super::quotas::RequestTimer;
+use super::{
+    Broker, Outcome, RequestContext, RequestError, ResponseFuture, consumer_memory,
+    decode_body_into, encode_frame,
+};
 use crate::error_mapping::ToErrorCode;
-use crate::fetch_reader::{Bounds, FetchReader, PartitionRead};
+use crate::fetch_reader::{Bounds, FetchReader, PartitionRead, ReadResults};
 use crate::fetch_sessions::{
     FetchContext, FetchPartition, FetchedPartition, SessionClient, TopicKey, is_follower,
 };
@@ -41,85 +50,151 @@ use crate::protocol::messages::fetch::{
     FetchResponseDivergingEpoch, FetchResponseNodeEndpoint, FetchResponsePartition,
     FetchResponseTopic,
 };
-use crate::stages::FetchTimes;
+use crate::stages::{FetchTimes, FetchTrace};
 
 /// The first version with which consumers may read from followers (KIP-392).
 const FOLLOWER_READS_VERSION: i16 = 11;
 
-/// Returns the response and, unless the fetch session is invalid, the times of its stages. `memory` is the reservation for
-/// the records.
-pub async fn handle(
+/// About what a response needs for the fields of a partition or a topic. Bytes.
+const FIELDS_BYTES: usize = 64;
+
+/// The partitions that were not read, in order: the index of each in the [`FetchContext`], and its error.
+type Refused = Vec<(usize, ErrorCode)>;
+
+/// Decodes the request, and returns a future that reads its records.
+pub(super) fn start(
+    ctx: Rc<Broker>,
+    meta: RequestContext,
+    reader: codec::Reader,
+    received: Nanos,
+) -> Result<ResponseFuture, RequestError> {
+    let mut lists = ctx.fetch_lists.take();
+    decode_body_into(&meta.header, reader, &mut lists.request)?;
+    let timer = RequestTimer::start(&ctx, &meta, is_follower(&lists.request));
+    if let Some(follower) = follower_id(&lists.request) {
+        let request = std::mem::take(&mut lists.request);
+        ctx.fetch_lists.keep(lists);
+        return Ok(timer.measure(Box::pin(async move {
+            let mut memory = ctx.response_memory.followers().reservation();
+            let (mut response, times) =
+                follower::handle(&ctx, &meta, request, follower, &mut memory).await;
+            outcome(&ctx, &meta, &mut response, (received, times), memory)
+        })));
+    }
+    Ok(timer.measure(Box::pin(async move {
+        let mut memory = consumer_memory(&ctx, &meta);
+        match handle(&ctx, &meta, &mut lists, &mut memory).await {
+            Ok(times) => {
+                let outcome =
+                    outcome(&ctx, &meta, &mut lists.response, (received, Some(times)), memory);
+                ctx.fetch_lists.keep(lists);
+                outcome
+            }
+            Err(mut response) => outcome(&ctx, &meta, &mut response, (received, None), memory),
+        }
+    })))
+}
+
+fn outcome(
     ctx: &Broker,
     meta: &RequestContext,
-    request: FetchRequest,
-    memory: &mut Reservation,
-) -> (FetchResponse, Option<FetchTimes>) {
-    if let Some(follower) = follower_id(&request) {
-        return follower::handle(ctx, meta, request, follower, memory).await;
+    response: &mut FetchResponse,
+    (received, times): (Nanos, Option<FetchTimes>),
+    memory: Reservation,
+) -> Outcome {
+    response.throttle_time_ms = meta.peer.throttle.take_ms();
+    let writer = ctx.frame_buffers.writer(copied_bytes(response));
+    match (encode_frame(&ctx.metrics, &meta.header, response, writer), times) {
+        (Ok(frame), Some(times)) => {
+            let topic = meta.peer.activity.take_main_topic();
+            Outcome::Fetched(frame, FetchTrace { received, times, topic }, memory)
+        }
+        (frame, _) => frame.map_or_else(Outcome::Close, Outcome::Response),
     }
-    let env = ctx.client.env();
+}
+
+/// Estimates the size of a response without the records that it only refers to.
+fn copied_bytes(response: &FetchResponse) -> usize {
+    let mut bytes = 0;
+    for topic in &response.responses {
+        bytes += topic.topic.as_bytes().len() + FIELDS_BYTES * (1 + topic.partitions.len());
+        for records in topic.partitions.iter().filter_map(|it| it.records.as_ref()) {
+            bytes += records
+                .slices()
+                .iter()
+                .map(|it| it.len())
+                .filter(|len| *len < ZERO_COPY_BYTES_MIN)
+                .sum::<usize>();
+        }
+    }
+    bytes
+}
+
+/// Sets the response to a consumer, and returns the times of its stages. `memory` is the reservation for the records. The error is the
+/// response if the session is invalid, or the consumer has exceeded its quota.
+async fn handle(
+    ctx: &Broker,
+    meta: &RequestContext,
+    FetchLists { request, wanted, targets, read, parts, response }: &mut FetchLists,
+    memory: &mut Reservation,
+) -> Result<FetchTimes, FetchResponse> {
+    let (env, version) = (ctx.client.env(), meta.version());
     let begun = env.now();
-    let opened = ctx.fetch_sessions.open(begun, session_client(meta), meta.version(), &request);
-    let context = match opened {
-        Ok(context) => context,
-        Err(error) => return (error_response(error), None),
-    };
-    let reader = Reader::Consumer { rack: rack(ctx, &request) };
-    let mut bounds = bounds(ctx, &request, reader, begun);
+    let opened = ctx.fetch_sessions.open(
+        begun,
+        session_client(meta),
+        version,
+        request,
+        std::mem::take(wanted),
+    );
+    let context = opened.map_err(error_response)?;
+    let mut bounds = bounds(ctx, request, Reader::Consumer { rack: rack(ctx, request) }, begun);
     let quota = ctx.quota(meta, QuotaKind::Fetch);
     if let Some(rate) = &quota {
-        let Some(bytes) = ctx.fetch_allowance(meta, rate) else {
-            return (
-                FetchResponse { session_id: context.session_id(), ..Default::default() },
-                None,
-            );
-        };
+        let empty = || FetchResponse { session_id: context.session_id(), ..Default::default() };
+        let bytes = ctx.fetch_allowance(meta, rate).ok_or_else(empty)?;
         bounds.bytes_max = bounds.bytes_max.min(bytes);
         bounds.bytes_min = bounds.bytes_min.min(bytes);
     }
-    // The request's frame is let go before a long wait.
-    drop(request);
-    let mut responses = vec![None; context.partitions.len()];
+    release_frame(request);
     let authorize = |topic: &str| ctx.authorize(meta, Operation::Read, Resource::Topic(topic));
-    let may_read_follower = meta.version() >= FOLLOWER_READS_VERSION;
-    let all = 0..context.partitions.len();
-    let targets =
-        readable_partitions(ctx, &context, all, may_read_follower, authorize, &mut responses);
-    let not_leader = ErrorCode::NotLeaderOrFollower.code();
-    if responses.iter().flatten().any(|response| response.error_code == not_leader) {
+    let (all, may_read_follower) = (0..context.partitions.len(), version >= FOLLOWER_READS_VERSION);
+    let refused = readable_partitions(ctx, &context, all, may_read_follower, authorize, targets);
+    if refused.iter().any(|(_, error)| *error == ErrorCode::NotLeaderOrFollower) {
         // Kafka detects this when it reads, and returns such errors at once. Unknown topics do not end the wait.
         bounds.deadline = begun;
     }
     let isolation = bounds.isolation;
-    let fetch = FetchReader::new(&ctx.client, bounds, begun, targets);
-    let (parts, times) = fetch.read_until_enough(memory).await;
+    let times =
+        FetchReader::new(&ctx.client, bounds, begun, targets).read_until_enough(memory, read).await;
     let tally = ctx.activity.request(meta, Role::Consumer, || times.read_finished);
-    count_records((&ctx.metrics, tally), &ctx.image(), &context.partitions, &parts, &responses);
-    for (at, part) in parts {
-        if let Some(wanted) = context.partitions.get(at) {
-            responses[at] = Some(partition_response(wanted, isolation, meta.version(), part));
-        }
+    count_records(&ctx.metrics, tally.as_ref(), targets, &read.results);
+    if let Some(tally) = tally.filter(|_| !refused.is_empty()) {
+        count_refusals(&tally, &ctx.image(), &context.partitions, &refused);
     }
-    let mut parts: Vec<FetchedPartition> = context
-        .partitions
-        .iter()
-        .zip(responses)
-        .filter_map(|(wanted, response)| Some((wanted.topic.clone(), response?)))
-        .collect();
-    match ctx.fetch_sessions.finish(env.now(), &context, &mut parts, || env.random()) {
-        Err(error) => (error_response(error), None),
-        Ok(session_id) => {
-            let response = response(ctx, meta, session_id, parts);
-            if let Some(rate) = &quota {
-                let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
-                ctx.record_fetched(
-                    rate,
-                    partitions.map(|it| it.records.as_ref().map_or(0, Records::len)),
-                );
-            }
-            (response, Some(times))
-        }
+    let (mut results, mut refused) = (read.results.iter_mut(), refused.iter().peekable());
+    for (at, wanted) in context.partitions.iter().enumerate() {
+        let part = match refused.next_if(|(index, _)| *index == at) {
+            Some((_, error)) => refusal(wanted, *error),
+            None => match results.next().expect("each partition is read or refused") {
+                (_, Ok(part)) if context.omits(wanted, part) => continue,
+                (_, result) => partition_response(wanted, isolation, version, result),
+            },
+        };
+        parts.push((wanted.topic.clone(), part));
     }
+    read.results.clear();
+    let finished = ctx.fetch_sessions.finish(times.read_finished, &context, parts, || env.random());
+    response.session_id = finished.map_err(error_response)?;
+    if let Some(rate) = &quota {
+        ctx.record_fetched(
+            rate,
+            parts.iter().map(|(_, it)| it.records.as_ref().map_or(0, Records::len)),
+        );
+    }
+    set_topics(ctx, meta, parts, response);
+    *wanted = context.partitions;
+    Ok(times)
 }
 
 fn session_client(meta: &RequestContext) -> SessionClient<'_> {
@@ -168,44 +243,40 @@ fn bounds(ctx: &Broker, request: &FetchRequest, reader: Reader, started: Nanos) 
     }
 }
 
-/// Counts what was read, and the errors of partitions that were not, for the metrics and the console.
+/// Counts what was read, for the metrics and the console.
 fn count_records(
-    (metrics, tally): (&Metrics, Option<Tally<'_>>),
-    image: &MetadataImage,
-    wanted: &[FetchPartition],
-    parts: &[(usize, Result<ReadPart, ReadError>)],
-    refused: &[Option<FetchResponsePartition>],
+    metrics: &Metrics,
+    tally: Option<&Tally<'_>>,
+    targets: &[PartitionRead],
+    results: &ReadResults,
 ) {
-    let mut previous: Option<(&TopicKey, Option<TopicId>)> = None;
-    let mut count = |at: usize, part: Option<&ReadPart>, error: i16| {
-        let part = part.filter(|part| part.bytes > 0);
-        let Some(wanted) = wanted.get(at).filter(|_| part.is_some() || tally.is_some()) else {
-            return;
-        };
-        let topic = match (previous, &wanted.topic) {
-            (Some((key, topic)), _) if *key == wanted.topic => topic,
-            (_, TopicKey::Id(id)) => (error != ErrorCode::UnknownTopicId.code()).then_some(*id),
-            (_, TopicKey::Name(name)) => image.topics.id_of(name),
-        };
-        previous = Some((&wanted.topic, topic));
-        let Some(topic) = topic else { return };
-        let mut sent = SentRecords::default();
-        if let Some(part) = part {
-            let records = u64::try_from(part.next_offset - wanted.offset).unwrap_or_default();
+    let mut previous = None;
+    for (PartitionRead { item, .. }, (_, result)) in targets.iter().zip(results) {
+        let (topic, mut sent) = (item.partition.topic_id, SentRecords::default());
+        if let Some(part) = result.as_ref().ok().filter(|part| part.bytes > 0) {
+            let records = u64::try_from(part.next_offset - item.offset).unwrap_or_default();
             sent = SentRecords { records, bytes: part.bytes as u64 };
             metrics.count_sent_records(topic, sent);
         }
-        if let Some(tally) = &tally {
-            tally.add(topic, sent, error);
+        let is_new = previous.replace(topic) != Some(topic);
+        if let Some(tally) = tally.filter(|_| is_new || sent.bytes > 0 || result.is_err()) {
+            tally.add(topic, sent, result.as_ref().err().map_or(0, |it| it.error_code().code()));
         }
-    };
-    for (at, part) in parts {
-        count(*at, part.as_ref().ok(), part.as_ref().err().map_or(0, |it| it.error_code().code()));
     }
-    for (at, response) in refused.iter().enumerate() {
-        if let Some(response) = response {
-            count(at, None, response.error_code);
-        }
+}
+
+fn count_refusals(
+    tally: &Tally<'_>,
+    image: &MetadataImage,
+    wanted: &[FetchPartition],
+    refused: &Refused,
+) {
+    for &(at, error) in refused {
+        let topic = match &wanted[at].topic {
+            TopicKey::Id(id) => (error != ErrorCode::UnknownTopicId).then_some(*id),
+            TopicKey::Name(name) => image.topics.id_of(name),
+        };
+        topic.into_iter().for_each(|topic| tally.add(topic, SentRecords::default(), error.code()));
     }
 }
 
@@ -213,17 +284,19 @@ fn error_response(error: ErrorCode) -> FetchResponse {
     FetchResponse { error_code: error.code(), ..FetchResponse::default() }
 }
 
-/// Returns those of the given partitions that can be read, and sets the errors of the others in `responses`.
+/// Sets `targets` to those of the given partitions that can be read, and returns the others.
 fn readable_partitions(
     ctx: &Broker,
     context: &FetchContext,
     indexes: impl ExactSizeIterator<Item = usize>,
     may_read_follower: bool,
     authorize: impl Fn(&str) -> Result<(), ErrorCode>,
-    responses: &mut [Option<FetchResponsePartition>],
-) -> Vec<PartitionRead> {
+    targets: &mut Vec<PartitionRead>,
+) -> Refused {
     let image = ctx.image();
-    let mut targets = Vec::with_capacity(indexes.len());
+    let mut refused = Refused::new();
+    targets.clear();
+    targets.reserve(indexes.len());
     let mut previous: Option<(&TopicKey, &Arc<TopicImage>)> = None;
     for index in indexes {
         let Some(wanted) = context.partitions.get(index) else { continue };
@@ -241,12 +314,7 @@ fn readable_partitions(
             is_here.then_some(id).ok_or(ErrorCode::NotLeaderOrFollower)
         });
         match target {
-            Err(error) => {
-                // In Kafka, the list is null only if the broker has tried to read.
-                let aborted_transactions = (error != ErrorCode::NotLeaderOrFollower).then(Vec::new);
-                let failed = partition_error(wanted.partition, error);
-                responses[index] = Some(FetchResponsePartition { aborted_transactions, ..failed });
-            }
+            Err(error) => refused.push((index, error)),
             Ok(partition) => {
                 let item = ReadItem {
                     partition,
@@ -260,7 +328,7 @@ fn readable_partitions(
             }
         }
     }
-    targets
+    refused
 }
 
 /// Looks up a topic that the client may read.
@@ -291,11 +359,18 @@ fn partition_error(partition: i32, error: ErrorCode) -> FetchResponsePartition {
     }
 }
 
+fn refusal(wanted: &FetchPartition, error: ErrorCode) -> FetchResponsePartition {
+    // In Kafka, the list is null only if the broker has tried to read.
+    let aborted_transactions = (error != ErrorCode::NotLeaderOrFollower).then(Vec::new);
+    FetchResponsePartition { aborted_transactions, ..partition_error(wanted.partition, error) }
+}
+
+/// Takes the records out of `part`.
 fn partition_response(
     wanted: &FetchPartition,
     isolation: Isolation,
     version: i16,
-    part: Result<ReadPart, ReadError>,
+    part: &mut Result<ReadPart, ReadError>,
 ) -> FetchResponsePartition {
     let part = match part {
         Ok(part) => part,
@@ -316,43 +391,51 @@ fn partition_response(
             FetchResponseDivergingEpoch { epoch: end.epoch, end_offset: end.end_offset }
         }),
         aborted_transactions: (isolation == Isolation::Committed)
-            .then(|| part.aborted.into_iter().map(aborted).collect()),
+            .then(|| part.aborted.drain(..).map(aborted).collect()),
         preferred_read_replica: part.preferred_replica.unwrap_or(-1),
-        records: Some(Records::from(part.records)),
+        records: Some(match std::mem::take(&mut part.records) {
+            Few::One(slice) => slice.into(),
+            slices => Vec::from(slices).into(),
+        }),
         ..FetchResponsePartition::default()
     }
 }
 
-fn response(
+/// Moves `parts` to a response whose topics have no partitions.
+fn set_topics(
     ctx: &Broker,
     meta: &RequestContext,
-    session_id: i32,
-    parts: Vec<FetchedPartition>,
-) -> FetchResponse {
-    let mut response = FetchResponse { session_id, ..FetchResponse::default() };
-    let mut last: Option<TopicKey> = None;
-    for (topic, mut part) in parts {
-        if meta.version() >= 16 {
-            let (partition, endpoints) =
-                ((&topic, part.partition_index), &mut response.node_endpoints);
-            part.current_leader = current_leader(ctx, meta, partition, part.error_code, endpoints)
-                .unwrap_or_default();
+    parts: &mut Vec<FetchedPartition>,
+    response: &mut FetchResponse,
+) {
+    let FetchResponse { responses: topics, node_endpoints, .. } = response;
+    node_endpoints.clear();
+    let (mut last, mut count) = (None, 0);
+    for (topic, mut part) in parts.drain(..) {
+        if meta.version() >= 16 && part.error_code != 0 {
+            let partition = (&topic, part.partition_index);
+            part.current_leader =
+                current_leader(ctx, meta, partition, part.error_code, node_endpoints)
+                    .unwrap_or_default();
         }
         // Adjacent partitions of a topic share one entry, so that the order of partitions is preserved.
-        match response.responses.last_mut().filter(|_| last.as_ref() == Some(&topic)) {
-            Some(entry) => entry.partitions.push(part),
-            None => {
-                let (name, topic_id) = match &topic {
-                    TopicKey::Name(name) => (name.clone(), millrace_formats::types::Uuid::ZERO),
-                    TopicKey::Id(id) => (millrace_formats::codec::Str::default(), *id),
-                };
-                let partitions = vec![part];
-                response.responses.push(FetchResponseTopic { topic: name, topic_id, partitions });
+        if last.as_ref() != Some(&topic) {
+            if count == topics.len() {
+                topics.push(FetchResponseTopic {
+                    partitions: Vec::with_capacity(1),
+                    ..Default::default()
+                });
             }
+            // The version of the request has only one of these fields.
+            match &topic {
+                TopicKey::Name(name) => topics[count].topic = name.clone(),
+                TopicKey::Id(id) => topics[count].topic_id = *id,
+            }
+            (last, count) = (Some(topic), count + 1);
         }
-        last = Some(topic);
+        topics[count - 1].partitions.push(part);
     }
-    response
+    topics.truncate(count);
 }
 
 /// Returns the current leader, and adds its address, if the client has outdated metadata (KIP-951).

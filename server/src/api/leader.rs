@@ -1,6 +1,7 @@
 //! The broker as a client of a partition's leader, which may be this broker or another one.
 
 use bytes::Bytes;
+use millrace_base::Few;
 use millrace_engine::shard::call::{
     Acks, Append, AppendItem, AppendOrigin, EpochQuery, FindEpochEnds, Isolation, OffsetQuery,
     OffsetSpec, Read, ReadItem,
@@ -106,12 +107,12 @@ impl<'a> Leader<'a> {
                 return self.send(&self.requests.appends, (self.topic.clone(), item)).await?;
             }
             let append = Append {
-                items: vec![item],
+                items: Few::One(item),
                 acks: Acks::All,
                 timeout_ms: COMMIT_TIMEOUT_MS.into(),
                 origin: AppendOrigin::Client { zstd_allowed: true },
             };
-            only(client.call(client.owner(self.partition), append).await.results).map(drop)
+            only(client.call(client.owner(self.partition), append).await.results.into()).map(drop)
         };
         self.within(APPEND_TIMEOUT_MS, append).await
     }
@@ -139,7 +140,7 @@ impl<'a> Leader<'a> {
             log_start_offset: -1,
         };
         let read = Read::one(item, bytes_max, Isolation::Uncommitted);
-        Ok(only(client.call(client.owner(partition), read).await)?.records.concat().into())
+        Ok(only(client.call(client.owner(partition), read).await.into())?.records.concat().into())
     }
 
     /// Looks up an offset, which is -1 if there is none.

@@ -120,7 +120,7 @@ use bytes::Bytes;
 pub use context::{Broker, ControllerContext, NodeContext, RequestContext};
 pub use describe_log_dirs::disk_space;
 pub(crate) use metadata_owner::MetadataOwner;
-use millrace_formats::codec::{DecodeError, EncodeError, Frame, Message, Reader, Wire};
+use millrace_formats::codec::{DecodeError, EncodeError, Frame, Message, Reader, Wire, Writer};
 use millrace_formats::types::Nanos;
 pub use other_shards::serve_other_shards;
 pub(crate) use other_shards::{on_shard, tell_shard};
@@ -135,12 +135,11 @@ use tables::start_on_broker;
 pub use tables::{SERVED, permissions};
 pub use transactions::marker_delivery::deliver_markers;
 
-use crate::fetch_sessions::is_follower;
 use crate::log_levels::REQUESTS;
 use crate::memory_budget::Reservation;
 use crate::metrics::Metrics;
-use crate::protocol::frame::response_frame;
-use crate::protocol::messages::{FetchRequest, ProduceRequest, Request};
+use crate::protocol::frame::{RESPONSE_BYTES, write_response};
+use crate::protocol::messages::Request;
 use crate::protocol::{ApiKey, HeaderError, RequestHeader};
 use crate::stages::{FetchTrace, ProduceTrace};
 
@@ -289,8 +288,8 @@ pub fn dispatch(
     }
     match node {
         Service::Broker(broker) => match api {
-            ApiKey::Produce => produce(broker, context, reader, FrameInfo { received, bytes }),
-            ApiKey::Fetch => fetch(Rc::clone(broker), context, reader, received),
+            ApiKey::Produce => produce::start(broker, detached(context), reader, received),
+            ApiKey::Fetch => fetch::start(Rc::clone(broker), detached(context), reader, received),
             ApiKey::MillraceConsole => relay::start(Rc::clone(broker), context, reader),
             _ if broker.authorizer.is_some() => {
                 let response =
@@ -324,80 +323,12 @@ fn forward_or_handle(
     Ok(timer.measure(handled?))
 }
 
-struct FrameInfo {
-    received: Nanos,
-    bytes: usize,
-}
-
-fn produce(
-    broker: &Rc<Broker>,
-    mut context: RequestContext,
-    reader: Reader,
-    frame: FrameInfo,
-) -> Result<ResponseFuture, RequestError> {
-    // Once the records are appended, nothing refers to the frame, and the next one can use its memory while that is in the cache.
-    context.header.client_id = context.header.client_id.map(|id| id.detached());
-    let request: ProduceRequest = decode_body(&context.header, reader)?;
-    let timer = RequestTimer::start(broker, &context, request.acks == 0);
-    broker.record_produced(&context, frame.bytes);
-    let throttle_time_ms = context.peer.throttle.take_ms();
-    let response = produce::start(broker, &context, request);
-    let broker = Rc::clone(broker);
-    Ok(timer.measure(Box::pin(async move {
-        let produce::ProduceResult { mut response, times, partitions } = match response.await {
-            Ok(Some(result)) => result,
-            Ok(None) => return Outcome::NoResponse,
-            Err(error) => return Outcome::Close(error),
-        };
-        response.throttle_time_ms = throttle_time_ms;
-        match (
-            encode_response::<ProduceRequest>(&broker.metrics, &context.header, &response),
-            times,
-        ) {
-            (Outcome::Response(response), Some(times)) => {
-                let FrameInfo { received, bytes } = frame;
-                let RequestHeader { correlation_id, client_id, .. } = context.header;
-                let topic = context.peer.activity.take_main_topic();
-                let trace = ProduceTrace {
-                    received,
-                    times,
-                    correlation_id,
-                    client_id,
-                    bytes,
-                    partitions,
-                    topic,
-                };
-                Outcome::Produced(response, trace)
-            }
-            (outcome, _) => outcome,
-        }
-    })))
-}
-
-fn fetch(
-    broker: Rc<Broker>,
-    context: RequestContext,
-    reader: Reader,
-    received: Nanos,
-) -> Result<ResponseFuture, RequestError> {
-    let request: FetchRequest = decode_body(&context.header, reader)?;
-    let timer = RequestTimer::start(&broker, &context, is_follower(&request));
-    Ok(timer.measure(Box::pin(async move {
-        let mut memory = match is_follower(&request) {
-            true => broker.response_memory.followers().reservation(),
-            false => consumer_memory(&broker, &context),
-        };
-        let (mut response, times) = fetch::handle(&broker, &context, request, &mut memory).await;
-        response.throttle_time_ms = context.peer.throttle.take_ms();
-        match (encode_response::<FetchRequest>(&broker.metrics, &context.header, &response), times)
-        {
-            (Outcome::Response(response), Some(times)) => {
-                let topic = context.peer.activity.take_main_topic();
-                Outcome::Fetched(response, FetchTrace { received, times, topic }, memory)
-            }
-            (outcome, _) => outcome,
-        }
-    })))
+/// Once a Produce or Fetch request has started, nothing refers to its frame. The next one can use that memory while it is in the cache.
+fn detached(mut context: RequestContext) -> RequestContext {
+    if let Some(id) = &mut context.header.client_id {
+        *id = context.peer.client_id.detached(id);
+    }
+    context
 }
 
 /// An empty reservation for the records of a consumer.
@@ -409,10 +340,19 @@ fn consumer_memory(broker: &Broker, context: &RequestContext) -> Reservation {
 }
 
 /// Decodes a request body. Like Kafka, it ignores bytes that follow the body.
-fn decode_body<M: Message>(header: &RequestHeader, mut reader: Reader) -> Result<M, RequestError> {
+fn decode_body<M: Message>(header: &RequestHeader, reader: Reader) -> Result<M, RequestError> {
+    let mut message = M::default();
+    decode_body_into(header, reader, &mut message).map(|()| message)
+}
+
+fn decode_body_into(
+    header: &RequestHeader,
+    mut reader: Reader,
+    message: &mut impl Message,
+) -> Result<(), RequestError> {
     let malformed =
         |cause| RequestError::MalformedBody { api: header.api, version: header.version, cause };
-    M::decode(header.version, &mut reader).map_err(malformed)
+    message.decode_into(header.version, &mut reader).map_err(malformed)
 }
 
 /// Puts the size prefix before bytes that are already encoded.
@@ -445,13 +385,21 @@ fn encode_response<R: Request>(
     header: &RequestHeader,
     response: &R::Response,
 ) -> Outcome {
+    let frame = encode_frame(metrics, header, response, Writer::framed(RESPONSE_BYTES));
+    frame.map_or_else(Outcome::Close, Outcome::Response)
+}
+
+fn encode_frame(
+    metrics: &Metrics,
+    header: &RequestHeader,
+    response: &impl Message,
+    writer: Writer,
+) -> Result<Frame, RequestError> {
     count_errors(metrics, header.api, response);
-    match response_frame(header, response) {
-        Ok(frame) => Outcome::Response(frame),
-        Err(cause) => Outcome::Close(RequestError::UnencodableResponse {
-            api: header.api,
-            version: header.version,
-            cause,
-        }),
-    }
+    let RequestHeader { api, version, .. } = *header;
+    write_response(header, response, writer).map_err(|cause| RequestError::UnencodableResponse {
+        api,
+        version,
+        cause,
+    })
 }

@@ -63,6 +63,8 @@ pub struct Peer {
     pub(super) share_connection: OnceCell<(u64, RefCell<BTreeSet<ShardId>>)>,
     pub(super) share_places: RefCell<Places>,
     pub(super) fetch_session: LastSession,
+    pub(super) client_id: RepeatedText,
+    pub(super) produced_topic: RepeatedText,
     pub(super) follower: RefCell<Option<Box<FollowerSubscription>>>,
     /// The shard to which the connection should move before its next request.
     pub(super) better_shard: Cell<Option<ShardId>>,
@@ -76,6 +78,28 @@ pub(crate) struct PeerIdentity {
     principal: Principal,
     name_forms: OnceCell<[String; 2]>,
     login: SaslLogin,
+}
+
+/// A text that most requests of a connection repeat.
+#[derive(Debug, Default)]
+pub(super) struct RepeatedText(RefCell<Str>);
+
+impl RepeatedText {
+    /// Like [`Str::detached`], but shares the previous copy if it is equal.
+    pub fn detached(&self, text: &Str) -> Str {
+        const KEPT_BYTES_MAX: usize = 255;
+        match text.as_bytes().len() {
+            0 => Str::default(),
+            1..=KEPT_BYTES_MAX => {
+                let mut kept = self.0.borrow_mut();
+                if *kept != *text {
+                    *kept = text.detached();
+                }
+                kept.clone()
+            }
+            _ => text.detached(),
+        }
+    }
 }
 
 impl From<PeerIdentity> for Peer {
@@ -114,6 +138,8 @@ impl Peer {
             activity: ConnectionActivity::default(),
             share_connection: OnceCell::new(),
             share_places: RefCell::default(),
+            client_id: RepeatedText::default(),
+            produced_topic: RepeatedText::default(),
             fetch_session: LastSession::default(),
             follower: RefCell::default(),
             better_shard: Cell::new(None),

@@ -7,15 +7,16 @@
 
 mod transactional;
 
-use std::future::Future;
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use millrace_base::Few;
 use millrace_engine::partition::AppendError;
 use millrace_engine::shard::call::{Acks, Append, AppendItem, AppendOrigin, AppendReply, Appended};
 use millrace_engine::shard::stages::AppendTimes;
-use millrace_formats::codec::{Records, Str};
-use millrace_formats::types::{NodeId, TopicPartition, Uuid};
+use millrace_formats::codec::{Frame, Reader, Records, Str};
+use millrace_formats::types::{Nanos, NodeId, TopicPartition, Uuid};
 use millrace_io::event::Slot;
 use millrace_metadata::MetadataImage;
 use millrace_metadata::controller::topic_name::is_internal;
@@ -24,15 +25,21 @@ pub use transactional::WaitingProduces;
 
 use super::activity::{Batch, Role, Tally};
 use super::authorization::{Operation, Resource};
-use super::{Broker, RequestContext, RequestError};
+use super::quotas::RequestTimer;
+use super::{
+    Broker, Outcome, RequestContext, RequestError, ResponseFuture, decode_body_into, encode_frame,
+};
 use crate::error_mapping::{ToErrorCode, record_errors};
 use crate::fanout::Scatter;
+use crate::limits::REUSED_PARTITIONS_MAX;
 use crate::protocol::ErrorCode;
+use crate::protocol::frame::RESPONSE_BYTES;
 use crate::protocol::messages::produce::{
     ProduceRequest, ProduceRequestPartition, ProduceRequestTopic, ProduceResponse,
     ProduceResponseCurrentLeader, ProduceResponseNodeEndpoint, ProduceResponsePartition,
     ProduceResponseRecordError, ProduceResponseTopic,
 };
+use crate::stages::ProduceTrace;
 
 /// The client id of Kafka's admin tools, which may write to internal topics.
 const ADMIN_CLIENT_ID: &str = "__admin_client";
@@ -52,16 +59,23 @@ struct TopicOutcome {
     topic_id: Uuid,
     /// The ID of the topic if it exists, however the request names it.
     known_id: Option<Uuid>,
-    partitions: Vec<PartitionOutcome>,
+    partitions: Few<PartitionOutcome>,
 }
 
-/// The result of a Produce request.
-pub struct ProduceResult {
-    pub response: ProduceResponse,
-    /// The times of the last shard to finish, or `None` if no batch had to become durable.
-    pub times: Option<AppendTimes>,
-    /// The number of batches that were sent to shards.
-    pub partitions: usize,
+/// The last request and response of a shard, for the memory of their first topics. They refer to no frame.
+#[derive(Debug, Default)]
+pub(super) struct SpareMessages {
+    request: RefCell<ProduceRequest>,
+    response: RefCell<ProduceResponse>,
+}
+
+/// Keeps the first topic of a message for reuse, unless the message was large.
+fn keep_first<T>(topics: &mut Vec<T>, partitions: impl Fn(&T) -> usize) {
+    if topics.capacity() + topics.first().map_or(0, partitions) > REUSED_PARTITIONS_MAX {
+        *topics = Vec::new();
+    } else if topics.len() > 1 {
+        topics.truncate(1);
+    }
 }
 
 /// How the batches of a request get to their shards.
@@ -70,34 +84,26 @@ enum Sending {
     Later(Rc<Slot<transactional::Sent>>),
 }
 
-/// Sends the batches to their shards, in the order of the connection's requests, and returns a future that waits for the results. Its
-/// result is `None` if the client does not expect a response (`acks=0`).
-pub fn start(
+/// Sends the batches to their shards, in the order of the connection's requests, and returns a future that waits for the results.
+pub(super) fn start(
     ctx: &Rc<Broker>,
-    meta: &RequestContext,
-    request: ProduceRequest,
-) -> impl Future<Output = Result<Option<ProduceResult>, RequestError>> + use<> {
-    let request_acks = request.acks;
-    let acks = match request_acks {
-        0 => Acks::None,
-        1 => Acks::Leader,
-        _ => Acks::All,
-    };
-    let timeout_ms = u64::try_from(request.timeout_ms).unwrap_or_default();
-    let transaction = transactional::transaction_of(ctx, meta, &request);
-    let request_error = transaction.as_ref().err().copied();
-    let (mut topics, items) = validate(ctx, meta, request, request_error);
-    let origin = AppendOrigin::Client { zstd_allowed: meta.version() >= 7 };
-    let append = |items| Append { items, acks, timeout_ms, origin };
-    let (transaction, waiting) = (transaction.ok().flatten(), &meta.peer.waiting_produces);
-    let sending = if transaction.is_none() && waiting.is_empty() {
-        Sending::AtOnce(Scatter::begin(&ctx.client, items, append))
-    } else {
-        let append = append(items.into_iter().map(|(_, item)| item).collect());
-        Sending::Later(transactional::send_later(ctx, waiting, transaction, append))
-    };
-    let (ctx, meta) = (Rc::clone(ctx), meta.clone());
-    async move {
+    meta: RequestContext,
+    reader: Reader,
+    received: Nanos,
+) -> Result<ResponseFuture, RequestError> {
+    let (request, bytes) = (&mut *ctx.produce_messages.request.borrow_mut(), reader.input().len());
+    decode_body_into(&meta.header, reader, request)
+        .inspect_err(|_| *request = ProduceRequest::default())?;
+    let acks = request.acks;
+    let timer = RequestTimer::start(ctx, &meta, acks == 0);
+    ctx.record_produced(&meta, bytes);
+    let throttle_time_ms = meta.peer.throttle.take_ms();
+    let mut topics = Few::with_capacity(request.topic_data.len());
+    let sending = send(ctx, &meta, request, &mut topics);
+    request.transactional_id = None;
+    keep_first(&mut request.topic_data, |topic| topic.partition_data.capacity());
+    let ctx = Rc::clone(ctx);
+    Ok(timer.measure(Box::pin(async move {
         let sent = match sending {
             Sending::AtOnce(sent) => sent,
             Sending::Later(slot) => {
@@ -106,75 +112,104 @@ pub fn start(
                 sent
             }
         };
+        // Those of the last shard to finish, or `None` if no batch had to become durable.
         let mut times: Option<AppendTimes> = None;
         let take_results = |reply: AppendReply| {
-            times = times.into_iter().chain(reply.times).max_by_key(|times| times.flushed);
+            if reply.times.map(|it| it.flushed) >= times.map(|it| it.flushed) {
+                times = reply.times;
+            }
             reply.results
         };
         let results = sent.gather_with(take_results).await;
-        let partitions = results.len();
         let now = || times.map_or_else(|| ctx.client.env().now(), |times| times.flushed);
         if let Some(tally) = ctx.activity.request(&meta, Role::Producer, now) {
-            count_batches(&tally, request_acks, &topics, &results);
+            count_batches(&tally, acks, &topics, &results);
         }
-        let response = response(&ctx, &meta, topics, results);
-        if acks != Acks::None {
-            return Ok(Some(ProduceResult { response, times, partitions }));
-        }
-        match first_error(&response) {
-            None => Ok(None),
-            Some(error) => Err(RequestError::UnacknowledgedProduce(error)),
-        }
+        let frame = match respond(&ctx, &meta, (acks, throttle_time_ms), &mut topics, &results) {
+            Ok(Some(frame)) => frame,
+            Ok(None) => return Outcome::NoResponse,
+            Err(error) => return Outcome::Close(error),
+        };
+        let Some(times) = times else { return Outcome::Response(frame) };
+        let (correlation_id, client_id) = (meta.header.correlation_id, meta.header.client_id);
+        let (partitions, topic) = (results.len(), meta.peer.activity.take_main_topic());
+        Outcome::Produced(
+            frame,
+            ProduceTrace { received, times, correlation_id, client_id, bytes, partitions, topic },
+        )
+    })))
+}
+
+/// Takes all names and records out of the request, and adds the state of every partition to `topics`.
+fn send(
+    ctx: &Rc<Broker>,
+    meta: &RequestContext,
+    request: &mut ProduceRequest,
+    topics: &mut Few<TopicOutcome>,
+) -> Sending {
+    let acks = match request.acks {
+        0 => Acks::None,
+        1 => Acks::Leader,
+        _ => Acks::All,
+    };
+    let timeout_ms = u64::try_from(request.timeout_ms).unwrap_or_default();
+    let transaction = transactional::transaction_of(ctx, meta, request);
+    let request_error = transaction.as_ref().err().copied();
+    let items =
+        ctx.client.with_image(|image| validate(ctx, meta, image, (request, request_error), topics));
+    let origin = AppendOrigin::Client { zstd_allowed: meta.version() >= 7 };
+    let append = |items| Append { items, acks, timeout_ms, origin };
+    let (transaction, waiting) = (transaction.ok().flatten(), &meta.peer.waiting_produces);
+    if transaction.is_none() && waiting.is_empty() {
+        Sending::AtOnce(Scatter::begin_list(&ctx.client, items, |item| item.partition, append))
+    } else {
+        Sending::Later(transactional::send_later(ctx, waiting, transaction, append(items)))
     }
 }
 
-/// Returns the state of every partition, and the batches to send.
+/// Returns the batches to send.
 fn validate(
     ctx: &Broker,
     meta: &RequestContext,
-    request: ProduceRequest,
-    request_error: Option<PartitionError>,
-) -> (Vec<TopicOutcome>, Vec<(TopicPartition, AppendItem)>) {
+    image: &MetadataImage,
+    (request, request_error): (&mut ProduceRequest, Option<PartitionError>),
+    topics: &mut Few<TopicOutcome>,
+) -> Few<AppendItem> {
     let validator = ProduceValidator {
-        image: ctx.image(),
+        image,
         node_id: ctx.node_id(),
         version: meta.version(),
         has_valid_acks: matches!(request.acks, -1..=1),
-        is_admin: meta.client_id() == ADMIN_CLIENT_ID,
+        is_admin: meta.header.client_id.as_ref().is_some_and(|id| id == ADMIN_CLIENT_ID),
     };
-    let mut items = Vec::new();
-    let mut topics = Vec::with_capacity(request.topic_data.len());
-    for ProduceRequestTopic { name, topic_id, partition_data } in request.topic_data {
+    let mut items = Few::None;
+    for ProduceRequestTopic { name, topic_id, partition_data } in &mut request.topic_data {
+        let (name, topic_id) =
+            (meta.peer.produced_topic.detached(&std::mem::take(name)), *topic_id);
         let topic = validator.topic(&name, topic_id, |name| {
             ctx.authorize(meta, Operation::Write, Resource::Topic(name))
         });
-        let parts = partition_data
-            .into_iter()
-            .map(|ProduceRequestPartition { index, records }| {
-                let checked = match request_error {
-                    Some(error) => Err(error),
-                    None => topic.and_then(|topic| validator.partition(topic, index)),
-                };
-                match checked {
-                    Err(error) => PartitionOutcome::Rejected(index, error),
-                    Ok(partition) => {
-                        let records = records.map(Records::into_bytes).unwrap_or_default();
-                        let batch = if ctx.activity.is_on() {
-                            Batch::of(&records)
-                        } else {
-                            Batch::default()
-                        };
-                        items.push((partition, AppendItem { partition, records }));
-                        PartitionOutcome::Sent(index, batch)
-                    }
+        let mut partitions = Few::with_capacity(partition_data.len());
+        for &mut ProduceRequestPartition { index, ref mut records } in partition_data {
+            let records = records.take().map(Records::into_bytes).unwrap_or_default();
+            let checked = match request_error {
+                Some(error) => Err(error),
+                None => topic.and_then(|topic| validator.partition(topic, index)),
+            };
+            partitions.push(match checked {
+                Err(error) => PartitionOutcome::Rejected(index, error),
+                Ok(partition) => {
+                    let batch =
+                        if ctx.activity.is_on() { Batch::of(&records) } else { Batch::default() };
+                    items.push(AppendItem { partition, records });
+                    PartitionOutcome::Sent(index, batch)
                 }
-            })
-            .collect();
-        let known_id =
-            topic.ok().or_else(|| find_topic(&validator.image, topic_id, &name)).map(|it| it.id);
-        topics.push(TopicOutcome { name: name.detached(), topic_id, known_id, partitions: parts });
+            });
+        }
+        let known_id = topic.ok().or_else(|| find_topic(image, topic_id, &name)).map(|it| it.id);
+        topics.push(TopicOutcome { name, topic_id, known_id, partitions });
     }
-    (topics, items)
+    items
 }
 
 fn find_topic<'a>(image: &'a MetadataImage, id: Uuid, name: &str) -> Option<&'a Arc<TopicImage>> {
@@ -206,7 +241,7 @@ fn count_batches(
 /// `errors` has an item for each batch that was to be sent.
 fn reject_unsent(topics: &mut [TopicOutcome], errors: Vec<Option<PartitionError>>) {
     let mut errors = errors.into_iter();
-    for outcome in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+    for outcome in topics.iter_mut().flat_map(|topic| topic.partitions.iter_mut()) {
         if let PartitionOutcome::Sent(index, _) = *outcome
             && let Some(error) = errors.next().flatten()
         {
@@ -216,15 +251,15 @@ fn reject_unsent(topics: &mut [TopicOutcome], errors: Vec<Option<PartitionError>
 }
 
 /// Checks topics and partitions before batches are sent to their shards.
-struct ProduceValidator {
-    image: Arc<MetadataImage>,
+struct ProduceValidator<'a> {
+    image: &'a MetadataImage,
     node_id: NodeId,
     version: i16,
     has_valid_acks: bool,
     is_admin: bool,
 }
 
-impl ProduceValidator {
+impl ProduceValidator<'_> {
     fn topic(
         &self,
         name: &Str,
@@ -258,36 +293,53 @@ impl ProduceValidator {
     }
 }
 
-fn response(
+/// Returns `None` if the client does not expect a response.
+fn respond(
     ctx: &Broker,
     meta: &RequestContext,
-    topics: Vec<TopicOutcome>,
-    results: Vec<Result<Appended, AppendError>>,
-) -> ProduceResponse {
-    let mut results = results.into_iter();
-    let mut response = ProduceResponse::default();
-    for TopicOutcome { name, topic_id, partitions, .. } in topics {
-        let mut partition_responses = Vec::with_capacity(partitions.len());
-        for part in partitions {
-            let partition = match part {
-                PartitionOutcome::Rejected(index, (error, text)) => {
-                    partition_error(index, error, text)
+    (acks, throttle_time_ms): (i16, i32),
+    topics: &mut [TopicOutcome],
+    results: &[Result<Appended, AppendError>],
+) -> Result<Option<Frame>, RequestError> {
+    let response = &mut *ctx.produce_messages.response.borrow_mut();
+    response.throttle_time_ms = throttle_time_ms;
+    response.responses.resize_with(topics.len(), ProduceResponseTopic::default);
+    let (mut results, mut has_error) = (results.iter(), false);
+    for (topic, outcome) in response.responses.iter_mut().zip(topics) {
+        std::mem::swap(&mut topic.name, &mut outcome.name);
+        topic.topic_id = outcome.topic_id;
+        topic.partition_responses.clear();
+        topic.partition_responses.extend(outcome.partitions.iter().map(|part| match *part {
+            PartitionOutcome::Rejected(index, (error, text)) => partition_error(index, error, text),
+            PartitionOutcome::Sent(index, _) => {
+                match results.next().expect("one result for each batch") {
+                    Ok(appended) => success_response(index, appended),
+                    Err(error) => append_error(index, error),
                 }
-                PartitionOutcome::Sent(index, _) => {
-                    match results.next().expect("one result for each batch") {
-                        Ok(appended) => success_response(index, &appended),
-                        Err(error) => append_error(index, &error),
-                    }
-                }
-            };
-            partition_responses.push(partition);
-        }
-        response.responses.push(ProduceResponseTopic { name, topic_id, partition_responses });
+            }
+        }));
+        has_error |= topic.partition_responses.iter().any(|it| it.error_code != 0);
     }
-    if meta.version() >= 10 {
-        add_current_leaders(ctx, meta, &mut response);
+    if has_error && meta.version() >= 10 {
+        add_current_leaders(ctx, meta, response);
     }
-    response
+    let frame = match acks {
+        0 => first_error(response)
+            .map_or(Ok(None), |it| Err(RequestError::UnacknowledgedProduce(it))),
+        _ => encode_frame(
+            &ctx.metrics,
+            &meta.header,
+            response,
+            ctx.frame_buffers.writer(RESPONSE_BYTES),
+        )
+        .map(Some),
+    };
+    // Errors come with addresses, and with texts of any length.
+    if has_error || response.responses.first().is_some_and(|it| it.partition_responses.is_empty()) {
+        *response = ProduceResponse::default();
+    }
+    keep_first(&mut response.responses, |topic| topic.partition_responses.capacity());
+    frame
 }
 
 fn success_response(index: i32, appended: &Appended) -> ProduceResponsePartition {
@@ -369,10 +421,9 @@ fn first_error(response: &ProduceResponse) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use millrace_formats::record::builder::{BatchOptions, single_record};
-    use millrace_formats::types::Nanos;
 
     use super::*;
-    use crate::api::{Outcome, dispatch, simulated_broker};
+    use crate::api::{dispatch, simulated_broker};
     use crate::protocol::frame::{SIZE_BYTES, request_frame};
 
     #[test]

@@ -1,28 +1,33 @@
 //! One round of reads. It calls only the shards of partitions that contribute to the response, and answers the others from their views.
 
-use std::collections::BTreeMap;
-
-use millrace_engine::shard::call::{Read, ReadItem, Reader};
+use millrace_base::Few;
+use millrace_engine::rpc::PendingReply;
+use millrace_engine::shard::call::{Read, ReadError, ReadItem, Reader};
 use millrace_engine::shard::log_state::LogState;
 use millrace_formats::types::{ShardId, TopicPartition};
 
 use super::plan::{Allowance, Expected, divide, starves_others};
-use super::{Bounds, FetchReader, ReadResults, enforce_limits};
+use super::{Bounds, FetchReader, PartitionRead, ReadLists, ReadResults, enforce_limits};
 use crate::limits::FETCH_SURPLUS_BYTES;
 
 /// What is known of a partition before it is read.
-pub(super) struct Source<'a> {
-    item: &'a ReadItem,
+pub(super) struct Source {
+    bytes_max: usize,
+    is_remote: bool,
     owner: ShardId,
     state: Option<LogState>,
     expected: Expected,
 }
 
-impl Source<'_> {
+impl Source {
     /// Its shard, if that has to read from disk, or else if `counts_unknown` and there is no view.
     pub fn disk_reader(&self, counts_unknown: bool) -> Option<ShardId> {
         let is_cold = matches!(self.expected, Expected::Disk(_));
         (is_cold || (counts_unknown && self.state.is_none())).then_some(self.owner)
+    }
+
+    fn undivided(&self) -> Allowance {
+        if self.may_have_records() { Allowance::whole(self.bytes_max) } else { Allowance::NONE }
     }
 
     fn may_have_records(&self) -> bool {
@@ -31,123 +36,167 @@ impl Source<'_> {
 }
 
 /// The most that the partitions can return, apart from an oversized batch.
-pub(super) fn wanted_bytes(sources: &[Source<'_>]) -> usize {
-    let is_remote = |it: &Source<'_>| it.state.is_some_and(|log| it.item.offset < log.local_start);
-    let limits = sources
-        .iter()
-        .filter(|it| it.may_have_records() || is_remote(it))
-        .map(|it| it.item.bytes_max);
-    limits.fold(0, usize::saturating_add)
+pub(super) fn wanted_bytes(sources: &[Source]) -> usize {
+    let wanted = sources.iter().filter(|it| it.may_have_records() || it.is_remote);
+    wanted.map(|it| it.bytes_max).fold(0, usize::saturating_add)
 }
 
-/// Lets each shard apply the limit of the response by itself.
-fn undivided(sources: &[Source<'_>]) -> Vec<Allowance> {
-    let allow = |it: &Source<'_>| match it.may_have_records() {
-        true => Allowance::whole(it.item.bytes_max),
-        false => Allowance::NONE,
-    };
-    sources.iter().map(allow).collect()
-}
-
-/// Replaces the results of a read. Only the first one after a change tells a follower that its high watermark is new.
-fn superseding(earlier: ReadResults, mut results: ReadResults) -> ReadResults {
-    for pair in earlier.iter().zip(&mut results) {
+/// Only the first read after a change tells a follower that its high watermark is new, so results that replace others inherit that.
+fn supersede(earlier: &ReadResults, results: &mut ReadResults) {
+    for pair in earlier.iter().zip(results) {
         if let ((_, Ok(earlier)), (_, Ok(part))) = pair {
             part.has_new_high_watermark |= earlier.has_new_high_watermark;
         }
     }
-    results
 }
 
 impl FetchReader<'_> {
-    /// Looks at the views of all partitions.
-    pub(super) fn sources(&self) -> Vec<Source<'_>> {
-        let sources = self.items().map(|item| {
+    /// Begins a round: drops the results, and looks at the views of all partitions.
+    pub(super) fn look(&self, lists: &mut ReadLists) {
+        lists.results.clear();
+        lists.sources.clear();
+        lists.sources.extend(self.items().map(|item| {
             let owner = self.client.owner(item.partition);
             let state = self.client.subscriptions().log_state(item.partition, owner);
             let expected = Expected::of(state.as_ref(), item, self.bounds.isolation);
-            Source { item, owner, state, expected }
-        });
-        sources.collect()
+            let is_remote = state.as_ref().is_some_and(|log| item.offset < log.local_start);
+            Source { owner, state, expected, is_remote, bytes_max: item.bytes_max }
+        }));
     }
 
     /// Reads at most `bytes_max` bytes, or one larger batch.
-    pub(super) async fn read<'s>(
-        &'s self,
-        mut sources: Vec<Source<'s>>,
-        bytes_max: usize,
-    ) -> ReadResults {
-        let mut owners = sources.iter().filter(|it| it.may_have_records()).map(|it| it.owner);
+    pub(super) async fn read(&self, lists: &mut ReadLists, bytes_max: usize) {
+        let mut owners = lists.sources.iter().filter(|it| it.may_have_records()).map(|it| it.owner);
         if owners.next().is_none_or(|first| owners.all(|owner| owner == first)) {
-            return self.call(&sources, undivided(&sources), bytes_max).await;
+            self.call(lists, None, bytes_max).await;
+        } else {
+            Box::pin(self.read_divided(lists, bytes_max)).await;
         }
+    }
+
+    /// The same, if several shards may have records.
+    async fn read_divided(&self, lists: &mut ReadLists, bytes_max: usize) {
         let mut earlier = ReadResults::new();
-        if wanted_bytes(&sources) > bytes_max && sources.iter().any(|it| it.state.is_none()) {
-            earlier = self.read_offsets(&sources).await;
-            sources = self.sources();
+        if wanted_bytes(&lists.sources) > bytes_max
+            && lists.sources.iter().any(|it| it.state.is_none())
+        {
+            self.read_offsets(lists).await;
+            earlier = std::mem::take(&mut lists.results);
+            self.look(lists);
         }
         let allowances =
-            divide(sources.iter().map(|it| (it.expected, it.item.bytes_max)), bytes_max);
-        let results = superseding(earlier, self.call(&sources, allowances, bytes_max).await);
-        let promised = sources.iter().zip(&results).filter(|(it, _)| it.expected.has_records());
-        if !starves_others(promised.map(|(_, (_, part))| part.as_ref().ok().map(|part| part.bytes)))
+            divide(lists.sources.iter().map(|it| (it.expected, it.bytes_max)), bytes_max);
+        self.call(lists, Some(&allowances), bytes_max).await;
+        supersede(&earlier, &mut lists.results);
+        let promised =
+            lists.sources.iter().zip(&lists.results).filter(|(it, _)| it.expected.has_records());
+        if starves_others(promised.map(|(_, (_, part))| part.as_ref().ok().map(|part| part.bytes)))
         {
-            return results;
+            earlier = std::mem::take(&mut lists.results);
+            self.call(lists, None, bytes_max.min(FETCH_SURPLUS_BYTES)).await;
+            supersede(&earlier, &mut lists.results);
         }
-        let again = self.call(&sources, undivided(&sources), bytes_max.min(FETCH_SURPLUS_BYTES));
-        superseding(results, again.await)
     }
 
     /// Reads no records. The replies come with the missing views.
-    pub(super) async fn read_offsets(&self, sources: &[Source<'_>]) -> ReadResults {
-        self.call(sources, vec![Allowance::NONE; sources.len()], 0).await
+    pub(super) async fn read_offsets(&self, lists: &mut ReadLists) {
+        self.call(lists, Some(&vec![Allowance::NONE; self.targets.len()]), 0).await;
     }
 
-    /// Reads from all shards at the same time, and reduces the results to `bytes_max`.
+    /// Reads from all shards at the same time, and reduces the results to `bytes_max`. Without `allowances`, each shard applies the
+    /// limit by itself. `lists` has no results yet.
     async fn call(
         &self,
-        sources: &[Source<'_>],
-        allowances: Vec<Allowance>,
+        lists: &mut ReadLists,
+        allowances: Option<&[Allowance]>,
         bytes_max: usize,
-    ) -> ReadResults {
-        let Bounds { isolation, ref reader, .. } = self.bounds;
-        let mut reads = BTreeMap::new();
-        let mut known = Vec::with_capacity(sources.len());
-        for (Source { item, owner, state, .. }, allowance) in sources.iter().zip(allowances) {
-            let state = state.as_ref().filter(|state| {
-                allowance == Allowance::NONE && !self.needs_owner(item.partition, state)
-            });
-            let result = state.and_then(|state| state.read_nothing(item, isolation));
-            if result.is_none() {
-                let new = || Read {
-                    items: Vec::new(),
-                    bytes_max,
-                    needs_one: false,
-                    isolation,
-                    reader: reader.clone(),
-                };
-                let read = reads.entry(*owner).or_insert_with(new);
-                read.items.push(ReadItem { bytes_max: allowance.bytes_max, ..**item });
-                read.needs_one |= allowance.needs_one;
+    ) {
+        let mut calls = self.begin_calls(lists, allowances, bytes_max);
+        let mut called = lists.called.as_slice();
+        for call in calls.iter_mut() {
+            self.awaited_shard.set(called[0].0);
+            for result in call.await {
+                let (_, at) = called.split_off_first().expect("a reply has one result per item");
+                lists.results[*at].1 = result;
             }
-            known.push(result);
         }
-        let owners = Vec::from_iter(reads.keys().copied());
-        let mut replies = Vec::with_capacity(owners.len());
-        for (owner, call) in owners.iter().zip(self.client.call_all(reads.into_iter().collect())) {
-            self.awaited_shard.set(*owner);
-            replies.push(call.await.into_iter());
+        assert!(called.is_empty(), "a reply has one result per item");
+        if calls.len() > 1 {
+            enforce_limits(self.items(), &mut lists.results, bytes_max);
         }
-        let results =
-            self.targets.iter().zip(sources).zip(known).map(|((target, source), known)| {
-                let read = || replies[owners.binary_search(&source.owner).ok()?].next();
-                (target.index, known.or_else(read).expect("a reply has one result per item"))
-            });
-        let mut results = results.collect();
-        if owners.len() > 1 {
-            enforce_limits(self.items(), &mut results, bytes_max);
+    }
+
+    /// Adds the results that need no call, and asks for the others.
+    fn begin_calls(
+        &self,
+        ReadLists { sources, called, results }: &mut ReadLists,
+        allowances: Option<&[Allowance]>,
+        bytes_max: usize,
+    ) -> Few<PendingReply<Read>> {
+        let Bounds { isolation, ref reader, .. } = self.bounds;
+        let allowance =
+            |at: usize| allowances.map_or_else(|| sources[at].undivided(), |all| all[at]);
+        called.clear();
+        let may_read = allowances.is_none() && matches!(reader, Reader::Consumer { rack: None });
+        let mut read_bytes = 0;
+        for (at, (PartitionRead { index, item }, source)) in
+            self.targets.iter().zip(&*sources).enumerate()
+        {
+            let known = match (&source.state, source.expected) {
+                // Earlier partitions have the first claim to the limit.
+                (_, Expected::Memory(_))
+                    if may_read && called.is_empty() && source.owner == self.client.shard() =>
+                {
+                    let item = ReadItem {
+                        bytes_max: item.bytes_max.min(bytes_max.saturating_sub(read_bytes)),
+                        ..*item
+                    };
+                    let part = self.client.read_at_once(&item, read_bytes == 0, isolation);
+                    read_bytes += part.as_ref().map_or(0, |part| part.bytes);
+                    part.map(Ok)
+                }
+                (Some(state), _)
+                    if allowance(at) == Allowance::NONE
+                        && !self.needs_owner(item.partition, state) =>
+                {
+                    state.read_nothing(item, isolation)
+                }
+                _ => None,
+            };
+            if known.is_none() {
+                called.push((source.owner, at));
+            }
+            // The reply replaces the error.
+            results.push((*index, known.unwrap_or(Err(ReadError::NotLeader))));
         }
-        results
+        if called.is_empty() {
+            return Few::None;
+        }
+        let bytes_max = bytes_max.saturating_sub(read_bytes);
+        called.sort_unstable();
+        let read_of = |own: &[(ShardId, usize)]| {
+            let item = |&(_, at): &(ShardId, usize)| ReadItem {
+                bytes_max: allowance(at).bytes_max,
+                ..self.targets[at].item
+            };
+            let needs_one = read_bytes == 0 && own.iter().any(|(_, at)| allowance(*at).needs_one);
+            Read {
+                items: own.iter().map(item).collect(),
+                bytes_max,
+                needs_one,
+                isolation,
+                reader: reader.clone(),
+            }
+        };
+        match (called.first(), called.last()) {
+            (Some((first, _)), Some((last, _))) if first == last => {
+                Few::One(self.client.call(*first, read_of(called)))
+            }
+            _ => {
+                let reads = called.chunk_by(|a, b| a.0 == b.0).map(|own| (own[0].0, read_of(own)));
+                self.client.call_all(reads.collect()).into()
+            }
+        }
     }
 
     /// Whether a read matters even without records: it reports the progress of a follower, or may refer a consumer to one.

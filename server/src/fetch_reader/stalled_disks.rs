@@ -9,8 +9,8 @@ use millrace_engine::rpc::ShardClient;
 use millrace_engine::shard::call::Reader;
 use millrace_formats::types::ShardId;
 
-use super::FetchReader;
 use super::shards::Source;
+use super::{FetchReader, ReadLists};
 use crate::memory_budget::Reservation;
 
 const OVERDUE_MS: u64 = 1_000;
@@ -54,30 +54,34 @@ pub(crate) async fn watch_read<'a, T>(
 
 impl FetchReader<'_> {
     /// Whether a consumer may read from one of several disks.
-    pub(super) fn is_watched(&self, sources: &[Source<'_>]) -> bool {
-        self.client.log_dirs().count() > 1
+    pub(super) fn is_watched(&self, sources: &[Source]) -> bool {
+        self.client.log_dir_count() > 1
             && matches!(self.bounds.reader, Reader::Consumer { .. })
             && sources.iter().any(|it| it.disk_reader(true).is_some())
     }
 
-    fn is_stalled(&self, sources: &[Source<'_>], counts_unknown: bool) -> bool {
+    fn is_stalled(&self, sources: &[Source], counts_unknown: bool) -> bool {
         let mut shards = sources.iter().filter_map(|it| it.disk_reader(counts_unknown));
         shards.any(|it| is_stalled(self.client, it))
     }
 
     /// Waits without its memory while the fetch needs a disk that has an overdue read.
-    pub(super) async fn await_disks(&self, sources: &[Source<'_>], memory: &mut Reservation) {
+    pub(super) async fn await_disks(&self, sources: &[Source], memory: &mut Reservation) {
         let (env, bytes) = (self.client.env(), memory.bytes());
         let mut is_stalled = self.is_stalled(sources, true);
         while is_stalled {
             memory.clear();
             // A partition that has no view afterwards fails without the disk.
-            self.read_offsets(&self.sources()).await;
-            if self.is_stalled(&self.sources(), false) {
+            let mut lists = ReadLists::default();
+            self.look(&mut lists);
+            self.read_offsets(&mut lists).await;
+            self.look(&mut lists);
+            if self.is_stalled(&lists.sources, false) {
                 env.sleep_until(env.now().plus_ms(POLL_MS)).await;
             } else {
                 memory.renew(bytes).await;
-                is_stalled = self.is_stalled(&self.sources(), false);
+                self.look(&mut lists);
+                is_stalled = self.is_stalled(&lists.sources, false);
             }
         }
     }

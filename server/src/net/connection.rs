@@ -214,7 +214,9 @@ impl<S: StreamSocket> Connection<S> {
         let bytes_max = self.session.borrow().receive_bytes_max();
         let received = self.stream.recv_up_to(bytes_max).await?;
         self.record_received(received.len())?;
-        self.session.borrow_mut().receive(&received);
+        self.session
+            .borrow_mut()
+            .receive_with(&received, |bytes| self.node.frame_buffers.take(bytes));
         Ok(())
     }
 
@@ -317,8 +319,9 @@ impl<S: StreamSocket> Connection<S> {
                     self.in_flight.replace(Some(InFlightResponse { started: now, memory }));
                     self.send_started.raise();
                 }
-                if let Err(error) = self.stream.send(responses.parts).await {
-                    return CloseReason::Io(error);
+                match self.stream.send(responses.parts).await {
+                    Ok(list) => self.node.frame_buffers.keep_list(list),
+                    Err(error) => return CloseReason::Io(error),
                 }
                 self.in_flight.take();
                 self.last_progress.set(self.now());

@@ -6,9 +6,10 @@
 //! they stay in order, and one flush can cover several requests.
 
 use std::collections::VecDeque;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
+use millrace_base::Few;
 use millrace_formats::codec::Frame;
 
 use crate::api::{self, Outcome, RequestError, ResponseFuture};
@@ -17,7 +18,7 @@ use crate::limits::{
     PIPELINED_BYTES_MAX, PIPELINED_REQUESTS_MAX, RECEIVE_BYTES,
 };
 use crate::memory_budget::Reservation;
-use crate::protocol::frame::{FrameError, SIZE_BYTES, frame_size, split_frame};
+use crate::protocol::frame::{FrameError, SIZE_BYTES, frame_size};
 use crate::stages::CompletedRequest;
 
 /// What the connection has to do next.
@@ -74,7 +75,7 @@ pub struct ResponseBatch {
     /// a Fetch has completed.
     pub memory: Option<Reservation>,
     /// The Produce and Fetch requests among them, for statistics.
-    pub completed: Vec<CompletedRequest>,
+    pub completed: Few<CompletedRequest>,
     /// An error after which the connection must be closed, once the responses have been sent.
     pub fatal_error: Option<RequestError>,
 }
@@ -135,6 +136,11 @@ impl Session {
 
     /// Appends received bytes.
     pub fn receive(&mut self, bytes: &[u8]) {
+        self.receive_with(bytes, BytesMut::with_capacity);
+    }
+
+    /// The same, with a new buffer from `allocate` if one is needed.
+    pub(super) fn receive_with(&mut self, bytes: &[u8], allocate: impl FnOnce(usize) -> BytesMut) {
         if self.received.is_empty()
             && let Some(prefix) = bytes.first_chunk::<SIZE_BYTES>()
             && let Ok(size) = frame_size(*prefix, self.frame_bytes_max)
@@ -142,7 +148,7 @@ impl Session {
             // Allocate enough for the rest of the frame, so that it need not be copied later.
             let capacity =
                 (SIZE_BYTES + size).min(bytes.len() * FRAME_GROWTH_FACTOR).max(bytes.len());
-            self.received = BytesMut::with_capacity(capacity);
+            self.received = allocate(capacity);
         }
         self.received.extend_from_slice(bytes);
     }
@@ -180,8 +186,7 @@ impl Session {
         if !self.can_start(is_pipelined) {
             return Ok(NextStep::Wait);
         }
-        let frame = self.take_frame()?;
-        Ok(frame.map_or(NextStep::Receive, |frame| NextStep::Begin { frame, is_pipelined }))
+        Ok(NextStep::Begin { frame: self.take_frame(size), is_pipelined })
     }
 
     /// How many received bytes belong to no started request.
@@ -214,20 +219,18 @@ impl Session {
         let Some(prefix) = self.received.first_chunk::<SIZE_BYTES>() else { return Ok(None) };
         match self.size_of(*prefix)? {
             size if size > bytes_max => Err(SessionError::HandshakeTooLarge(size)),
-            _ => self.take_frame(),
+            size => Ok((self.received.len() >= SIZE_BYTES + size).then(|| self.take_frame(size))),
         }
     }
 
-    fn take_frame(&mut self) -> Result<Option<Bytes>, SessionError> {
-        let Some(frame) = split_frame(&mut self.received, self.frame_bytes_max)? else {
-            return Ok(None);
-        };
-        self.last_frame_bytes = SIZE_BYTES + frame.len();
-        if self.received.is_empty() {
-            // The frame now owns the buffer. Idle connections hold no memory.
-            self.received = BytesMut::new();
-        }
-        Ok(Some(frame))
+    /// Takes a complete frame.
+    fn take_frame(&mut self, size: usize) -> Bytes {
+        self.last_frame_bytes = SIZE_BYTES + size;
+        self.received.advance(SIZE_BYTES);
+        // The last frame gets the buffer, because idle connections hold no memory.
+        let is_last = self.received.len() == size;
+        if is_last { std::mem::take(&mut self.received) } else { self.received.split_to(size) }
+            .freeze()
     }
 
     /// How many bytes [`NextStep::Receive`] receives at most. Only the start of a large frame, because the rest can be received
@@ -310,14 +313,13 @@ impl Session {
         cx: &mut Context<'_>,
         bytes_max: usize,
     ) -> Poll<ResponseBatch> {
+        let Some(oldest) = self.in_flight.front_mut() else {
+            self.sender_waker = Some(cx.waker().clone());
+            return Poll::Pending;
+        };
+        let mut outcome = ready!(oldest.response.as_mut().poll(cx));
         let mut responses = ResponseBatch::default();
-        let mut has_completed = false;
-        while responses.bytes < bytes_max
-            && responses.fatal_error.is_none()
-            && let Some(oldest) = self.in_flight.front_mut()
-            && let Poll::Ready(outcome) = oldest.response.as_mut().poll(cx)
-        {
-            has_completed = true;
+        loop {
             if let Some(request) = self.in_flight.pop_front() {
                 self.in_flight_bytes -= request.bytes;
                 responses.request_bytes += request.bytes;
@@ -340,14 +342,13 @@ impl Session {
                 Outcome::NoResponse => {}
                 Outcome::Close(error) => responses.fatal_error = Some(error),
             }
+            let has_room = responses.bytes < bytes_max && responses.fatal_error.is_none();
+            let next = self.in_flight.front_mut().filter(|_| has_room);
+            match next.map(|next| next.response.as_mut().poll(cx)) {
+                Some(Poll::Ready(next)) => outcome = next,
+                _ => return Poll::Ready(responses),
+            }
         }
-        if has_completed {
-            return Poll::Ready(responses);
-        }
-        if self.in_flight.is_empty() {
-            self.sender_waker = Some(cx.waker().clone());
-        }
-        Poll::Pending
     }
 }
 

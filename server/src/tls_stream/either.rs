@@ -83,7 +83,7 @@ impl<S: StreamSocket> StreamSocket for EitherStream<S> {
         either!(self, stream => stream.recv_into(bytes, len_min).await)
     }
 
-    async fn send(&self, parts: Vec<Bytes>) -> io::Result<()> {
+    async fn send(&self, parts: Vec<Bytes>) -> io::Result<Vec<Bytes>> {
         either!(self, stream => stream.send(parts).await)
     }
 }

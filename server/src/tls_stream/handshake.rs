@@ -169,7 +169,7 @@ impl<'a, S: StreamSocket> Handshake<'a, S> {
             let sent = if output.is_empty() {
                 Ok(())
             } else {
-                self.stream.send(vec![output.into()]).await
+                self.stream.send(vec![output.into()]).await.map(drop)
             };
             result?;
             sent?;

@@ -278,7 +278,7 @@ impl<S: StreamSocket> StreamSocket for TlsStream<S> {
         }
     }
 
-    async fn send(&self, parts: Vec<Bytes>) -> io::Result<()> {
+    async fn send(&self, parts: Vec<Bytes>) -> io::Result<Vec<Bytes>> {
         if self.is_sending.replace(true) {
             return Err(io::ErrorKind::BrokenPipe.into());
         }
@@ -295,6 +295,7 @@ impl<S: StreamSocket> StreamSocket for TlsStream<S> {
             }
         }
         self.is_sending.set(false);
-        Ok(())
+        parts.clear();
+        Ok(parts.into())
     }
 }

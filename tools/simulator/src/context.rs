@@ -287,7 +287,7 @@ pub async fn sleep(client: &SimClient, nanos: u64) {
 /// The append of a client that waits for all replicas.
 pub fn client_append(items: Vec<AppendItem>) -> Append {
     let origin = AppendOrigin::Client { zstd_allowed: true };
-    Append { items, acks: Acks::All, timeout_ms: 30_000, origin }
+    Append { items: items.into(), acks: Acks::All, timeout_ms: 30_000, origin }
 }
 
 /// Sends a call to the shard that owns a partition.

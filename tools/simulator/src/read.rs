@@ -269,7 +269,7 @@ async fn read_item(
         if context.rng.chance_percent(50) { Isolation::Committed } else { Isolation::Uncommitted };
     while !client.is_stopping() {
         let call = Read {
-            items: vec![item.clone()],
+            items: vec![item.clone()].into(),
             bytes_max,
             needs_one: true,
             isolation,

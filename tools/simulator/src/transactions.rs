@@ -43,8 +43,8 @@ async fn append(
     origin: AppendOrigin,
 ) -> Result<(), AppendError> {
     let shard = client.owner(item.partition);
-    let append = Append { items: vec![item], acks: Acks::All, timeout_ms: 30_000, origin };
-    client.call(shard, append).await.results.remove(0).map(drop)
+    let append = Append { items: vec![item].into(), acks: Acks::All, timeout_ms: 30_000, origin };
+    client.call(shard, append).await.results.pop().expect("one result").map(drop)
 }
 
 /// Writes the markers of the coordinators of a shard, which is a job of the server.

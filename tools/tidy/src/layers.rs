@@ -18,7 +18,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "engine/src/lib.rs",
         &[
-            "log wal",
+            "log partition_map wal",
             "compaction",
             "partition",
             "quota_usage shard wakers",
@@ -36,7 +36,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         "server/src/lib.rs",
         &[
             "deprecated limits protocol sasl test_requests tls",
-            "error_mapping memory_budget repeated_warnings",
+            "error_mapping frame_buffers memory_budget repeated_warnings",
             "fanout handshake_memory tiering_calls",
             "remote_reads stages tls_stream",
             "cluster fetch_reader fetch_sessions log_levels metrics pacer",

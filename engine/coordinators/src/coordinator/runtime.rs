@@ -341,6 +341,11 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
         debug_assert!(self.hosted.values().all(|hosted| {
             hosted.loading.is_some() || hosted.deadline == hosted.coordinator.next_deadline()
         }));
+        if self.deadlines.is_empty() { Nanos::NEVER } else { self.first_ticking_deadline(now) }
+    }
+
+    #[inline(never)]
+    fn first_ticking_deadline(&self, now: Nanos) -> Nanos {
         let is_ticking = |id| self.hosted.get(id).is_some_and(|hosted| hosted.is_ticking(now));
         self.deadlines.iter().find(|(_, id)| is_ticking(id)).map_or(Nanos::NEVER, |(at, _)| *at)
     }

@@ -119,13 +119,12 @@ impl Reader {
         }
     }
 
+    #[inline]
     fn take<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
-        let end = DecodeError::UnexpectedEnd { needed: N, left: self.remaining() };
-        if N > self.remaining() {
-            return Err(end);
-        }
-        let chunk = self.bytes.get(self.position..).and_then(|rest| rest.first_chunk::<N>());
-        let chunk = *chunk.ok_or(end)?;
+        let rest = self.bytes.get(self.position..self.end).and_then(<[u8]>::first_chunk::<N>);
+        let Some(&chunk) = rest else {
+            return Err(DecodeError::UnexpectedEnd { needed: N, left: self.remaining() });
+        };
         self.position += N;
         Ok(chunk)
     }
@@ -134,6 +133,7 @@ impl Reader {
     ///
     /// # Errors
     /// [`DecodeError::Length`].
+    #[inline]
     pub fn slice(&mut self, length: usize) -> Result<Bytes, DecodeError> {
         let left = self.remaining();
         if length > left {
@@ -185,7 +185,14 @@ impl Reader {
     ///
     /// # Errors
     /// [`DecodeError::Varint`] if it exceeds 32 bits or has superfluous bytes.
+    #[inline]
     pub fn uvarint(&mut self) -> Result<u32, DecodeError> {
+        if let Some(&byte @ ..0x80) =
+            self.bytes.get(self.position).filter(|_| self.position < self.end)
+        {
+            self.position += 1;
+            return Ok(byte.into());
+        }
         u32::try_from(self.unsigned(5)?).map_err(|_too_large| DecodeError::Varint)
     }
 
@@ -207,6 +214,7 @@ impl Reader {
         Ok((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed())
     }
 
+    #[inline(never)]
     fn unsigned(&mut self, bytes_max: u32) -> Result<u64, DecodeError> {
         let mut value = 0_u64;
         for i in 0..bytes_max {
@@ -293,7 +301,7 @@ impl Reader {
     fn bounded(&self, length: i32, element_min: usize) -> Result<Option<usize>, DecodeError> {
         let left = self.remaining();
         match usize::try_from(length) {
-            Ok(count) if count > left / element_min.max(1) => {
+            Ok(count) if count.saturating_mul(element_min.max(1)) > left => {
                 Err(DecodeError::Length { declared: count as u64, left })
             }
             Ok(count) => Ok(Some(count)),

@@ -30,8 +30,18 @@ pub trait Message: Wire + Default + Clone + Debug + PartialEq {
     /// # Errors
     /// [`DecodeError`] if the bytes are malformed or the version is not supported.
     fn decode(version: i16, reader: &mut Reader) -> Result<Self, DecodeError> {
+        let mut message = Self::default();
+        message.decode_into(version, reader)?;
+        Ok(message)
+    }
+
+    /// Decodes a message in place of this one, whose arrays keep their memory.
+    ///
+    /// # Errors
+    /// As [`Self::decode`]. The message is partly replaced then.
+    fn decode_into(&mut self, version: i16, reader: &mut Reader) -> Result<(), DecodeError> {
         if Self::VERSIONS.contains(&version) {
-            Self::get(reader, super::FieldContext::new(version, Self::is_flexible(version)))
+            self.get_into(reader, super::FieldContext::new(version, Self::is_flexible(version)))
         } else {
             Err(DecodeError::Version(version))
         }
@@ -216,22 +226,30 @@ macro_rules! message {
                 reader: &mut $crate::codec::Reader,
                 context: $crate::codec::FieldContext,
             ) -> ::core::result::Result<Self, $crate::codec::DecodeError> {
-                let mut this = Self {
-                    $(
-                        $field: if $crate::message!(@tag [$($($spec)*)?]).is_none()
-                            && $crate::message!(@present context.version, [$($($spec)*)?])
-                        {
-                            let null = $crate::message!(@null context.version, [$($($spec)*)?]);
-                            $crate::codec::Wire::get(reader, context.field(null, false))?
-                        } else {
-                            $crate::message!(@default $(= $default)?)
-                        },
-                    )*
-                };
-                if context.flexible {
-                    reader.tagged(|tag, reader| this.get_tag(tag, reader, context))?;
-                }
+                let mut this = <Self as ::core::default::Default>::default();
+                $crate::codec::Wire::get_into(&mut this, reader, context)?;
                 Ok(this)
+            }
+
+            fn get_into(
+                &mut self,
+                reader: &mut $crate::codec::Reader,
+                context: $crate::codec::FieldContext,
+            ) -> ::core::result::Result<(), $crate::codec::DecodeError> {
+                $(
+                    if $crate::message!(@tag [$($($spec)*)?]).is_none()
+                        && $crate::message!(@present context.version, [$($($spec)*)?])
+                    {
+                        let null = $crate::message!(@null context.version, [$($($spec)*)?]);
+                        $crate::codec::Wire::get_into(&mut self.$field, reader, context.field(null, false))?;
+                    } else {
+                        self.$field = $crate::message!(@default $(= $default)?);
+                    }
+                )*
+                if context.flexible {
+                    reader.tagged(|tag, reader| self.get_tag(tag, reader, context))?;
+                }
+                Ok(())
             }
 
             fn size_min(context: $crate::codec::FieldContext) -> usize {
@@ -284,12 +302,11 @@ macro_rules! message {
                     writer.put_uvarint(0);
                     return;
                 }
-                let default = Self::default();
-                let _unused_without_fields = (&default, context);
+                let _unused_without_fields = context;
                 let set: [::core::option::Option<u32>; $name::TAGS.len()] = [$(
                     $crate::message!(@tag [$($($spec)*)?]).filter(|_| {
-                        $crate::message!(@present context.version, [$($($spec)*)?])
-                            && self.$field != default.$field
+                        let default: $type = $crate::message!(@default $(= $default)?);
+                        $crate::message!(@present context.version, [$($($spec)*)?]) && self.$field != default
                     })
                 ),*];
                 writer.put_uvarint(set.iter().flatten().fold(0, |count, _| count + 1));

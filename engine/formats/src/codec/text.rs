@@ -23,7 +23,17 @@ impl Str {
     /// Refers to the text in `bytes`, or returns `None` if they are not UTF-8.
     #[must_use]
     pub fn from_utf8(bytes: &Bytes) -> Option<Self> {
-        str::from_utf8(bytes).ok().map(|_text| Self(bytes.clone()))
+        Self::from_owned_utf8(bytes.clone()).ok()
+    }
+
+    /// Returns the bytes if they are not UTF-8.
+    #[inline]
+    pub(super) fn from_owned_utf8(bytes: Bytes) -> Result<Self, Bytes> {
+        if bytes.is_ascii() || str::from_utf8(&bytes).is_ok() {
+            Ok(Self(bytes))
+        } else {
+            Err(bytes)
+        }
     }
 
     /// Returns the text.

@@ -43,6 +43,16 @@ pub trait Wire: Sized {
     /// [`DecodeError`] if the bytes are malformed.
     fn get(reader: &mut Reader, context: FieldContext) -> Result<Self, DecodeError>;
 
+    /// Decodes a value in place of this one, whose arrays keep their memory.
+    ///
+    /// # Errors
+    /// [`DecodeError`] if the bytes are malformed. The value is partly replaced then.
+    #[inline]
+    fn get_into(&mut self, reader: &mut Reader, context: FieldContext) -> Result<(), DecodeError> {
+        *self = Self::get(reader, context)?;
+        Ok(())
+    }
+
     /// The minimum encoded size of a value in bytes, which limits the length of arrays.
     fn size_min(context: FieldContext) -> usize;
 
@@ -112,10 +122,12 @@ macro_rules! fixed {
     ($($type:ty: $get:ident $put:ident $size:literal $(, $can_be:ident)?;)*) => {
         $(
             impl Wire for $type {
+                #[inline]
                 fn put(&self, writer: &mut Writer, _context: FieldContext) {
                     writer.$put(*self);
                 }
 
+                #[inline]
                 fn get(reader: &mut Reader, _context: FieldContext) -> Result<Self, DecodeError> {
                     reader.$get()
                 }
@@ -189,9 +201,10 @@ impl Nullable for Str {
     ) -> Result<Option<Self>, DecodeError> {
         let Some(length) = reader.string_length(context.flexible)? else { return Ok(None) };
         let bytes = reader.slice(length)?;
-        if let Some(text) = Self::from_utf8(&bytes) {
-            return Ok(Some(text));
-        }
+        let bytes = match Self::from_owned_utf8(bytes) {
+            Ok(text) => return Ok(Some(text)),
+            Err(bytes) => bytes,
+        };
         reader.charge(lossy_len(&bytes))?;
         Ok(Some(decode_lossy(&bytes).into()))
     }
@@ -239,6 +252,10 @@ impl<T: Wire> Wire for Vec<T> {
         Self::get_nullable(reader, context)?.ok_or(DecodeError::Null)
     }
 
+    fn get_into(&mut self, reader: &mut Reader, context: FieldContext) -> Result<(), DecodeError> {
+        get_elements(self, reader, context)?.ok_or(DecodeError::Null)
+    }
+
     fn size_min(context: FieldContext) -> usize {
         if context.flexible { 1 } else { 4 }
     }
@@ -269,19 +286,32 @@ impl<T: Wire> Nullable for Vec<T> {
         reader: &mut Reader,
         context: FieldContext,
     ) -> Result<Option<Self>, DecodeError> {
-        let context = context.field(false, false);
-        let Some(count) = reader.array_length(context.flexible, T::size_min(context))? else {
-            return Ok(None);
-        };
-        // Elements can take more memory than encoded bytes, so they are charged before the
-        // allocation.
-        reader.charge(count.saturating_mul(size_of::<T>()))?;
-        let mut elements = Self::with_capacity(count);
-        for _ in 0..count {
-            elements.push(T::get(reader, context)?);
-        }
-        Ok(Some(elements))
+        let mut elements = Self::new();
+        Ok(get_elements(&mut elements, reader, context)?.map(|()| elements))
     }
+}
+
+/// Replaces the elements by those of an array. Returns `None` if that is null.
+fn get_elements<T: Wire>(
+    elements: &mut Vec<T>,
+    reader: &mut Reader,
+    context: FieldContext,
+) -> Result<Option<()>, DecodeError> {
+    let context = context.field(false, false);
+    let Some(count) = reader.array_length(context.flexible, T::size_min(context))? else {
+        return Ok(None);
+    };
+    // Elements can take more memory than encoded bytes, so they are charged before the allocation.
+    reader.charge(count.saturating_mul(size_of::<T>()))?;
+    if count < elements.len() {
+        elements.truncate(count);
+    }
+    elements.iter_mut().try_for_each(|element| element.get_into(reader, context))?;
+    elements.reserve_exact(count - elements.len());
+    while elements.len() < count {
+        elements.push(T::get(reader, context)?);
+    }
+    Ok(Some(()))
 }
 
 /// Encodes a tagged field: tag, size, value.

@@ -47,10 +47,11 @@ impl Frame {
 /// Collects encoded values. The first error is reported by [`Writer::finish`].
 #[derive(Debug)]
 pub struct Writer {
-    /// The first part, which stays mutable until the size prefix is known. Empty until a shared
+    /// The first part, which stays mutable until the size prefix is known. `None` until a shared
     /// slice follows.
-    first: BytesMut,
+    first: Option<BytesMut>,
     shared: Vec<Bytes>,
+    /// The size of `first` and `shared`. Bytes.
     shared_len: usize,
     tail: BytesMut,
     framed: bool,
@@ -68,11 +69,16 @@ impl Writer {
     /// Creates a writer without a size prefix.
     #[must_use]
     pub fn new() -> Self {
+        Self::with_memory(BytesMut::new(), Vec::new())
+    }
+
+    #[inline]
+    const fn with_memory(tail: BytesMut, shared: Vec<Bytes>) -> Self {
         Self {
-            first: BytesMut::new(),
-            shared: Vec::new(),
+            first: None,
+            shared,
             shared_len: 0,
-            tail: BytesMut::new(),
+            tail,
             framed: false,
             zero_copy_bytes_min: ZERO_COPY_BYTES_MIN,
             error: None,
@@ -83,9 +89,17 @@ impl Writer {
     /// sets them.
     #[must_use]
     pub fn framed(capacity: usize) -> Self {
-        let mut tail = BytesMut::with_capacity(capacity.max(4));
-        tail.put_i32(0);
-        Self { framed: true, tail, ..Self::new() }
+        Self::framed_in(BytesMut::with_capacity(capacity.max(4)), Vec::new())
+    }
+
+    /// Like [`Self::framed`], with the memory of `buffer` and `parts`. Their content is discarded.
+    #[inline]
+    #[must_use]
+    pub fn framed_in(mut buffer: BytesMut, mut parts: Vec<Bytes>) -> Self {
+        buffer.clear();
+        parts.clear();
+        buffer.put_i32(0);
+        Self { framed: true, ..Self::with_memory(buffer, parts) }
     }
 
     /// Creates a writer that copies everything into one part.
@@ -97,7 +111,7 @@ impl Writer {
     /// The size so far in bytes, including the size prefix.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.first.len() + self.shared_len + self.tail.len()
+        self.shared_len + self.tail.len()
     }
 
     /// Whether nothing has been written.
@@ -123,16 +137,18 @@ impl Writer {
         if self.framed {
             let body = len.saturating_sub(4);
             let size = i32::try_from(body).map_err(|_too_long| EncodeError::Length(body))?;
-            let front = if self.shared.is_empty() { &mut self.tail } else { &mut self.first };
+            let front = self.first.as_mut().unwrap_or(&mut self.tail);
             if let Some(prefix) = front.first_chunk_mut() {
                 *prefix = size.to_be_bytes();
             }
         }
-        let mut parts = Vec::with_capacity(self.shared.len() + 2);
-        parts.push(self.first.freeze());
-        parts.append(&mut self.shared);
-        parts.push(self.tail.freeze());
-        parts.retain(|part| !part.is_empty());
+        let mut parts = self.shared;
+        if let Some(first) = self.first.filter(|first| !first.is_empty()) {
+            parts.insert(0, first.freeze());
+        }
+        if !self.tail.is_empty() {
+            parts.push(self.tail.freeze());
+        }
         Ok(Frame { parts, len })
     }
 
@@ -143,10 +159,10 @@ impl Writer {
             return;
         }
         let before = self.tail.split();
-        if self.shared.is_empty() {
-            self.first = before;
+        self.shared_len += before.len();
+        if self.first.is_none() {
+            self.first = Some(before);
         } else if !before.is_empty() {
-            self.shared_len += before.len();
             self.shared.push(before.freeze());
         }
         self.shared_len += bytes.len();
@@ -159,8 +175,12 @@ impl Writer {
     }
 
     /// Appends an unsigned 32-bit varint.
+    #[inline]
     pub fn put_uvarint(&mut self, value: u32) {
-        self.put_unsigned(u64::from(value));
+        match value {
+            ..0x80 => self.put_u8(value as u8),
+            _ => self.put_unsigned(u64::from(value)),
+        }
     }
 
     /// Appends a zigzag-encoded 32-bit varint.
@@ -173,6 +193,7 @@ impl Writer {
         self.put_unsigned(((value << 1) ^ (value >> 63)).cast_unsigned());
     }
 
+    #[inline(never)]
     fn put_unsigned(&mut self, mut value: u64) {
         while value >= 0x80 {
             self.tail.put_u8((value & 0x7f) as u8 | 0x80);
@@ -232,7 +253,7 @@ macro_rules! integers {
             $(
                 #[doc = $doc]
                 pub fn $put(&mut self, value: $name) {
-                    self.tail.$put(value);
+                    self.tail.extend_from_slice(&value.to_be_bytes());
                 }
             )*
         }

@@ -6,7 +6,7 @@
 
 use crc_fast::{CrcAlgorithm, Digest};
 
-/// Shorter inputs use `crc32c`, which needs no setup. Bytes.
+/// Shorter inputs extend a checksum with `crc32c`, which needs no setup. Bytes.
 const VECTORIZED_BYTES_MIN: usize = 512;
 
 const POLYNOMIAL: u32 = 0x82f6_3b78;
@@ -39,6 +39,9 @@ const fn multiply(a: u32, mut b: u32) -> u32 {
 /// Returns the CRC-32C of a byte string with the CRC `crc` followed by `bytes`.
 #[must_use]
 pub fn append(crc: u32, bytes: &[u8]) -> u32 {
+    if crc == 0 {
+        return crc_fast::crc32_iscsi(bytes);
+    }
     if bytes.len() < VECTORIZED_BYTES_MIN {
         return crc32c::crc32c_append(crc, bytes);
     }

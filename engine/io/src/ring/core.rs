@@ -325,7 +325,8 @@ impl Ring {
         match slot {
             OpSlot::Done(completion) => {
                 let completion = *completion;
-                state.free_slot(index);
+                *slot = OpSlot::Free;
+                state.free.push(index);
                 Poll::Ready(completion)
             }
             OpSlot::InFlight(waker) => {
@@ -409,7 +410,9 @@ impl Ring {
                 break;
             }
         }
-        self.deliver_low_priority();
+        if self.has_low_priority_completions() {
+            self.deliver_low_priority();
+        }
     }
 
     fn deliver_low_priority(&self) {

@@ -4,7 +4,6 @@ use std::io;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use futures_lite::future::BoxedLocal;
 use millrace_formats::types::{Nanos, ShardId, TimestampMs};
@@ -97,10 +96,8 @@ impl RingEnv {
         monotonic()
     }
 
-    #[expect(clippy::disallowed_methods, reason = "this is the clock behind Env")]
     pub(crate) fn wall_ms(&self) -> TimestampMs {
-        let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        TimestampMs::try_from(since.as_millis()).unwrap_or(TimestampMs::MAX)
+        (sys::clock_ns(libc::CLOCK_REALTIME) / 1_000_000).cast_signed()
     }
 
     pub(crate) fn random(&self) -> u64 {
@@ -145,8 +142,8 @@ impl RingEnv {
         self.0.ring.notify().raise();
     }
 
-    pub(crate) async fn notified(&self) {
-        self.0.ring.notify().wait().await;
+    pub(crate) fn notified(&self) -> impl Future<Output = ()> {
+        self.0.ring.notify().wait()
     }
 
     pub(crate) fn file_system(&self) -> &FileSystem {

@@ -10,6 +10,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use millrace_base::Few;
 use millrace_base::limits::BLOCK_BYTES;
 use millrace_formats::types::TimestampMs;
 use rustix::fs::{AtFlags, SeekFrom, StatxFlags, seek, statx};
@@ -20,7 +21,7 @@ use super::buffered::forget_cache;
 use super::core::Ring;
 use super::descriptor::{Descriptor, SharedFd};
 use super::op::{Op, Payload};
-use super::operation::{Completion, FileOperation, WriteOptions};
+use super::operation::{FileOperation, WriteOptions};
 use crate::file::File;
 use crate::memory::{AlignedSlice, Pool, ReadTarget};
 
@@ -33,8 +34,8 @@ impl<T: ReadTarget> Payload for T {}
 
 /// The data of a write, and the array through which the kernel finds it.
 struct WritePayload {
-    iovecs: Vec<libc::iovec>,
-    slices: Vec<AlignedSlice>,
+    iovecs: Few<libc::iovec>,
+    slices: Few<AlignedSlice>,
 }
 
 impl Payload for WritePayload {}
@@ -95,7 +96,7 @@ impl RingFile {
         is_durable: bool,
     ) -> Op<WritePayload> {
         let options = WriteOptions { offset, is_durable, is_urgent: self.0.is_urgent.get() };
-        let operation = match payload.iovecs.as_slice() {
+        let operation = match &*payload.iovecs {
             [one] => {
                 let len = u32::try_from(one.iov_len).expect("bounded in write_some");
                 FileOperation::Write { buffer: one.iov_base.cast(), len, options }
@@ -105,19 +106,19 @@ impl RingFile {
                 FileOperation::WriteVectored { iovecs: many.as_ptr(), count, options }
             }
         };
-        // SAFETY: the array is on the heap, and each `AlignedSlice` keeps its memory alive and unchanged.
+        // SAFETY: an array of several items is on the heap, and each `AlignedSlice` keeps its memory alive and unchanged.
         unsafe { self.0.ring.start(self.fd(), operation, payload) }
     }
 
-    /// Writes with one operation, after the first `skip` bytes. Returns all slices, written or not.
-    async fn write_some(
+    /// Starts one operation, after the first `skip` bytes.
+    fn write_some(
         &self,
         position: u64,
-        slices: Vec<AlignedSlice>,
+        slices: Few<AlignedSlice>,
         skip: usize,
         is_durable: bool,
-    ) -> (Completion, Vec<AlignedSlice>) {
-        let mut iovecs = Vec::with_capacity(slices.len().min(IOVECS_MAX));
+    ) -> Op<WritePayload> {
+        let mut iovecs = Few::with_capacity(slices.len().min(IOVECS_MAX));
         let (mut to_skip, mut total) = (skip, 0);
         for slice in &slices {
             if iovecs.len() == IOVECS_MAX || total >= OPERATION_BYTES_MAX {
@@ -132,16 +133,13 @@ impl RingFile {
                 total += len;
             }
         }
-        let op =
-            self.start_write(WritePayload { iovecs, slices }, position + skip as u64, is_durable);
-        let (completion, payload) = op.await;
-        (completion, payload.slices)
+        self.start_write(WritePayload { iovecs, slices }, position + skip as u64, is_durable)
     }
 
     async fn write(
         &self,
         position: u64,
-        slices: Vec<AlignedSlice>,
+        slices: Few<AlignedSlice>,
         is_durable: bool,
     ) -> io::Result<()> {
         if self.0.is_buffered {
@@ -151,7 +149,7 @@ impl RingFile {
         self.write_all(position, slices, is_durable).await
     }
 
-    async fn write_buffered(&self, position: u64, slices: Vec<AlignedSlice>) -> io::Result<()> {
+    async fn write_buffered(&self, position: u64, slices: Few<AlignedSlice>) -> io::Result<()> {
         let written = self.write_all(position, slices, true).await;
         if written.is_err() {
             // The write's own error says more.
@@ -164,7 +162,7 @@ impl RingFile {
     async fn write_all(
         &self,
         position: u64,
-        mut slices: Vec<AlignedSlice>,
+        mut slices: Few<AlignedSlice>,
         is_durable: bool,
     ) -> io::Result<()> {
         let len = slices.iter().map(AlignedSlice::len).sum();
@@ -172,7 +170,7 @@ impl RingFile {
         let (mut total, mut backoff) = (0, self.0.ring.shortages().backoff());
         while total < len {
             let (completion, returned) = self.write_some(position, slices, total, is_durable).await;
-            slices = returned;
+            slices = returned.slices;
             if completion.is_retry() {
                 continue;
             }
@@ -236,15 +234,23 @@ impl File for RingFile {
         Ok((buffer, total))
     }
 
-    async fn write_at(&self, position: u64, slices: Vec<AlignedSlice>) -> io::Result<()> {
-        self.write(position, slices, false).await
+    async fn write_at(
+        &self,
+        position: u64,
+        slices: impl Into<Few<AlignedSlice>>,
+    ) -> io::Result<()> {
+        self.write(position, slices.into(), false).await
     }
 
-    async fn write_durably(&self, position: u64, slices: Vec<AlignedSlice>) -> io::Result<()> {
+    async fn write_durably(
+        &self,
+        position: u64,
+        slices: impl Into<Few<AlignedSlice>>,
+    ) -> io::Result<()> {
         // With RWF_DSYNC the kernel writes and flushes (or writes through, if the device supports FUA) in one
         // operation, without waking the task in between. After a short write the rest is written and flushed
         // on its own; an interrupted operation is repeated as a whole.
-        self.write(position, slices, true).await
+        self.write(position, slices.into(), true).await
     }
 
     async fn sync_data(&self) -> io::Result<()> {

@@ -1,8 +1,8 @@
-//! The task that drives a shard's backend: it submits operations, delivers completions, fires timers,
+//! Drives a shard's backend: it submits operations, delivers completions, fires timers,
 //! and sleeps when no task can run.
 //!
-//! Both executors run tasks first in, first out. When the reactor task yields and is polled again, every task
-//! that was runnable has run. If none has, the shard is idle, and the reactor blocks the thread in
+//! Both executors run tasks first in, first out. Ours calls the reactor between rounds. On glommio the reactor is a task: when it
+//! yields and is polled again, every task that was runnable has run. If none can run, the reactor blocks the thread in
 //! `io_uring_enter` or `epoll_wait` until an operation completes, the next timer expires, or another thread
 //! writes to the eventfd. glommio's own reactor never blocks: files, sockets and timers all use the shard's
 //! io_uring, which saves the system calls of glommio's three rings at each wake-up.
@@ -37,7 +37,9 @@ pub(crate) fn start_reactor(ring: &Ring) {
     if ring.backend() == Backend::IoUring {
         spawn_untracked(ring, watch_eventfd(ring.clone()));
     }
-    spawn_untracked(ring, run_reactor(ring.clone()));
+    if ring.executor().is_none() {
+        spawn_untracked(ring, run_reactor(ring.clone()));
+    }
 }
 
 /// Starts a task of the shard. It first runs after the caller has yielded.
@@ -72,41 +74,53 @@ fn spawn_untracked(ring: &Ring, task: impl Future<Output = ()> + 'static) {
     }
 }
 
-/// # Panics
-/// If the backend fails for good.
+/// Runs `main` and the other tasks on the ring's own executor.
+pub(crate) fn run_without_glommio(ring: &Ring, main: impl Future<Output = ()> + 'static) {
+    let executor = ring.executor().expect("without glommio, the ring has an executor");
+    executor.run(main, ROUNDS_MAX, |idle| react(ring, idle));
+}
+
+/// The reactor as a task of glommio.
 async fn run_reactor(ring: Ring) {
     while !ring.is_stopping() {
-        let idle = run_tasks(&ring).await;
-        if ring.is_stopping() {
-            break;
-        }
-        let mut busy = !idle || ring.has_low_priority_completions();
-        if ring.waker().take_pending_wake() {
-            ring.notify().raise();
-            busy = true;
-        }
-        let (next, deferred) = (ring.timers().next_deadline(), ring.pause().map(|it| it.until));
-        let now = if next.or(deferred).is_some() { monotonic() } else { Nanos::default() };
-        if next.is_some_and(|next| next <= now) {
-            ring.timers().fire(now);
-            busy = true;
-        }
-        if deferred.is_some_and(|until| until <= now) {
-            ring.end_pause();
-        }
-        let time_until = |deadline: Nanos| Duration::from_nanos(deadline.0 - now.0);
-        let rest_of = |pause: Pause| time_until(pause.until.min(next.unwrap_or(pause.until)));
-        let wait = match (next, ring.pause()) {
-            _ if busy => WaitMode::NoWait,
-            (_, Some(pause)) if pause.is_fixed => WaitMode::Pause(rest_of(pause)),
-            // Sends complete while they are submitted, which must not end the pause.
-            (_, Some(_)) if ring.has_work() => WaitMode::NoWait,
-            (_, Some(pause)) => WaitMode::Timeout(rest_of(pause)),
-            (Some(next), None) => WaitMode::Timeout(time_until(next)),
-            (None, None) => WaitMode::Forever,
-        };
-        submit_and_reap(&ring, wait);
+        react(&ring, run_tasks(&ring).await);
     }
+}
+
+/// Fires timers and visits the backend. Sleeps there if the tasks are `idle`.
+///
+/// # Panics
+/// If the backend fails for good.
+fn react(ring: &Ring, idle: bool) {
+    if ring.is_stopping() {
+        return;
+    }
+    let mut busy = !idle || ring.has_low_priority_completions();
+    if ring.waker().take_pending_wake() {
+        ring.notify().raise();
+        busy = true;
+    }
+    let (next, deferred) = (ring.timers().next_deadline(), ring.pause().map(|it| it.until));
+    let now = if next.or(deferred).is_some() { monotonic() } else { Nanos::default() };
+    if next.is_some_and(|next| next <= now) {
+        ring.timers().fire(now);
+        busy = true;
+    }
+    if deferred.is_some_and(|until| until <= now) {
+        ring.end_pause();
+    }
+    let time_until = |deadline: Nanos| Duration::from_nanos(deadline.0 - now.0);
+    let rest_of = |pause: Pause| time_until(pause.until.min(next.unwrap_or(pause.until)));
+    let wait = match (next, ring.pause()) {
+        _ if busy => WaitMode::NoWait,
+        (_, Some(pause)) if pause.is_fixed => WaitMode::Pause(rest_of(pause)),
+        // Sends complete while they are submitted, which must not end the pause.
+        (_, Some(_)) if ring.has_work() => WaitMode::NoWait,
+        (_, Some(pause)) => WaitMode::Timeout(rest_of(pause)),
+        (Some(next), None) => WaitMode::Timeout(time_until(next)),
+        (None, None) => WaitMode::Forever,
+    };
+    submit_and_reap(ring, wait);
 }
 
 /// Enters the backend if there is a reason to, and delivers completions. Does not sleep if another thread

@@ -2,6 +2,7 @@
 
 #![expect(unsafe_code, reason = "the kernel reads the data to send")]
 
+use std::cell::Cell;
 use std::io;
 
 use bytes::{Buf, Bytes};
@@ -9,88 +10,87 @@ use bytes::{Buf, Bytes};
 use super::core::Ring;
 use super::descriptor::SharedFd;
 use super::op::{Op, Payload};
-use super::operation::{Completion, SocketOperation};
+use super::operation::SocketOperation;
 use super::transfer_lock::TransferLock;
 
 /// Slices in one operation at most (`UIO_MAXIOV` of the kernel).
 const IOVECS_MAX: usize = 1024;
 
-impl Payload for Vec<Bytes> {}
+/// A connection keeps a header with room for this many slices.
+const KEPT_IOVECS_MAX: usize = 8;
 
-/// A gathering send: the message header, the array it points to, and the data that the array points to.
-struct SendPayload {
-    message: Box<libc::msghdr>,
+/// The message header of a gathering send, and the array that it points to.
+struct Header {
+    message: libc::msghdr,
     iovecs: Vec<libc::iovec>,
-    parts: Vec<Bytes>,
 }
+
+/// The data of a send, with a header if it has several parts.
+struct SendPayload(Vec<Bytes>, Option<Box<Header>>);
 
 impl Payload for SendPayload {}
-
-enum SendOp {
-    Single(Op<Vec<Bytes>>),
-    Gather(Op<SendPayload>),
-}
 
 /// The sending direction of a connection.
 pub(super) struct SendHalf {
     ring: Ring,
     socket: SharedFd,
     lock: TransferLock,
+    spare_header: Cell<Option<Box<Header>>>,
 }
 
 impl SendHalf {
     pub(super) fn new(ring: Ring, socket: SharedFd) -> Self {
-        Self { ring, socket, lock: TransferLock::default() }
+        Self { ring, socket, lock: TransferLock::default(), spare_header: Cell::new(None) }
     }
 
-    fn start(&self, parts: Vec<Bytes>) -> SendOp {
-        let socket = SharedFd::clone(&self.socket);
-        if let [part] = parts.as_slice() {
+    fn start(&self, parts: Vec<Bytes>) -> Op<SendPayload> {
+        let (operation, header) = if let [part] = parts.as_slice() {
             let len = u32::try_from(part.len().min(1 << 30)).expect("below 2^31");
-            let operation = SocketOperation::Send { buffer: part.as_ptr(), len };
-            // SAFETY: moving a `Bytes` does not move its data, and the operation holds a reference to it.
-            return SendOp::Single(unsafe { self.ring.start(socket, operation, parts) });
+            (SocketOperation::Send { buffer: part.as_ptr(), len }, None)
+        } else {
+            let header = self.header_for(&parts);
+            (SocketOperation::SendMessage { message: &raw const header.message }, Some(header))
+        };
+        // SAFETY: the header, its array and the data are on the heap, and the operation owns them.
+        unsafe {
+            self.ring.start(SharedFd::clone(&self.socket), operation, SendPayload(parts, header))
         }
+    }
+
+    fn header_for(&self, parts: &[Bytes]) -> Box<Header> {
+        let mut header = self.spare_header.take().unwrap_or_else(|| {
+            // SAFETY: all zeros is a valid msghdr: null pointers and lengths of 0.
+            Box::new(Header { message: unsafe { std::mem::zeroed() }, iovecs: Vec::new() })
+        });
         let iovec = |part: &Bytes| libc::iovec {
             iov_base: part.as_ptr().cast_mut().cast(),
             iov_len: part.len(),
         };
-        let mut iovecs: Vec<_> = parts.iter().take(IOVECS_MAX).map(iovec).collect();
-        // SAFETY: all zeros is a valid msghdr: null pointers and lengths of 0.
-        let mut message: Box<libc::msghdr> = Box::new(unsafe { std::mem::zeroed() });
-        message.msg_iov = iovecs.as_mut_ptr();
-        message.msg_iovlen = iovecs.len();
-        let operation = SocketOperation::SendMessage { message: &raw const *message };
-        let payload = SendPayload { message, iovecs, parts };
-        // SAFETY: the header, the array and the data are on the heap, and the operation owns them.
-        SendOp::Gather(unsafe { self.ring.start(socket, operation, payload) })
+        header.iovecs.clear();
+        header.iovecs.extend(parts.iter().take(IOVECS_MAX).map(iovec));
+        header.message.msg_iov = header.iovecs.as_mut_ptr();
+        header.message.msg_iovlen = header.iovecs.len();
+        header
     }
 
-    pub(super) async fn send(&self, mut parts: Vec<Bytes>) -> io::Result<()> {
+    pub(super) async fn send(&self, mut parts: Vec<Bytes>) -> io::Result<Vec<Bytes>> {
         let guard = self.lock.try_lock(true)?;
-        parts.retain(|part| !part.is_empty());
-        while !parts.is_empty() {
-            let (completion, returned) = self.send_some(parts).await;
+        let mut left: usize = parts.iter().map(Bytes::len).sum();
+        while left > 0 {
+            let (completion, SendPayload(returned, header)) = self.start(parts).await;
             parts = returned;
-            if !completion.is_retry() {
-                advance(&mut parts, completion.count()?);
+            if header.as_ref().is_some_and(|it| it.iovecs.capacity() <= KEPT_IOVECS_MAX) {
+                self.spare_header.set(header);
+            }
+            let count = if completion.is_retry() { 0 } else { completion.count()? };
+            left -= count;
+            if left > 0 {
+                advance(&mut parts, count);
             }
         }
         guard.finish();
-        Ok(())
-    }
-
-    /// Sends with one operation. Returns all parts, sent or not.
-    async fn send_some(&self, parts: Vec<Bytes>) -> (Completion, Vec<Bytes>) {
-        match self.start(parts) {
-            SendOp::Single(op) => op.await,
-            SendOp::Gather(op) => {
-                let (completion, payload) = op.await;
-                // Both were kept for the kernel only.
-                drop((payload.message, payload.iovecs));
-                (completion, payload.parts)
-            }
-        }
+        parts.clear();
+        Ok(parts)
     }
 }
 

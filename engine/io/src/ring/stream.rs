@@ -151,7 +151,7 @@ impl StreamSocket for Stream {
         self.0.receive.recv_into(bytes, len_min)
     }
 
-    fn send(&self, parts: Vec<Bytes>) -> impl Future<Output = io::Result<()>> {
+    fn send(&self, parts: Vec<Bytes>) -> impl Future<Output = io::Result<Vec<Bytes>>> {
         self.0.send.send(parts)
     }
 }

@@ -19,6 +19,15 @@ fn checked(result: libc::c_int) -> io::Result<libc::c_int> {
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result) }
 }
 
+/// Reads a clock, with a third of the instructions that `std::time` needs. Times before its epoch are 0.
+#[inline]
+pub(crate) fn clock_ns(clock: libc::clockid_t) -> u64 {
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: the call writes only to `time`. It fails only for unknown clocks.
+    unsafe { libc::clock_gettime(clock, &raw mut time) };
+    u64::try_from(time.tv_sec * 1_000_000_000 + time.tv_nsec).unwrap_or(0)
+}
+
 /// Takes ownership of a descriptor that a system call has just returned.
 pub(super) fn owned_fd(fd: RawFd) -> OwnedFd {
     // SAFETY: the caller received this descriptor from the kernel and is its only owner.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_lite::future::BoxedLocal;
+use millrace_base::Few;
 use millrace_base::limits::BLOCK_BYTES;
 use millrace_formats::types::{Nanos, ShardId, TimestampMs};
 
@@ -217,7 +218,12 @@ impl File for SimFile {
         Ok(buffer.freeze())
     }
 
-    async fn write_at(&self, position: u64, slices: Vec<AlignedSlice>) -> io::Result<()> {
+    async fn write_at(
+        &self,
+        position: u64,
+        slices: impl Into<Few<AlignedSlice>>,
+    ) -> io::Result<()> {
+        let slices: Few<_> = slices.into();
         let len: usize = slices.iter().map(AlignedSlice::len).sum();
         let mut bytes = Vec::with_capacity(len);
         for slice in &slices {

@@ -313,7 +313,7 @@ impl StreamSocket for SimStream {
         Ok((bytes, count))
     }
 
-    async fn send(&self, parts: Vec<Bytes>) -> io::Result<()> {
+    async fn send(&self, parts: Vec<Bytes>) -> io::Result<Vec<Bytes>> {
         self.check_writable()?;
         // The kernel copies the data, too, so the wire holds none of the sender's memory.
         let (pipe, mut bytes) = (&self.outgoing, Bytes::from(parts.concat()));
@@ -328,7 +328,7 @@ impl StreamSocket for SimStream {
         }
         poll_fn(|cx| {
             if pipe.sent_bytes.get() <= pipe.read_bytes.get() + WINDOW_BYTES {
-                return Poll::Ready(Ok(()));
+                return Poll::Ready(Ok(Vec::new()));
             }
             self.check_writable()?;
             pipe.writer.set(Some(cx.waker().clone()));

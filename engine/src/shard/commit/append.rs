@@ -1,6 +1,7 @@
 //! Appends of clients: each batch waits on its own for its partition to open, for memory, for its conversion, and for
 //! durability.
 
+use millrace_base::Few;
 use millrace_base::inject_fault;
 use millrace_formats::record::batch::BatchHeader;
 use millrace_formats::types::{Nanos, TopicPartition};
@@ -64,7 +65,7 @@ impl Shard {
         }
         let Append { items, acks, timeout_ms, origin } = append;
         let call = self.commits.calls.next();
-        let mut results = Vec::with_capacity(items.len());
+        let mut results = Few::with_capacity(items.len());
         for (slot, item) in items.into_iter().enumerate() {
             let place = CallItem { call, slot };
             let append = QueuedAppend { place, item, acks, timeout_ms, origin, converted: None };
@@ -86,7 +87,8 @@ impl Shard {
     /// waiting is pointless: the broker is stopping, or the disk cannot take what fills the memory. Then the
     /// appends are refused.
     pub(super) fn retry_deferred_appends(&mut self, now: Clock, effects: &mut Vec<Effect>) {
-        while !self.must_wait_for_memory()
+        while !self.commits.deferred.is_empty()
+            && !self.must_wait_for_memory()
             && let Some(append) = self.commits.deferred.pop_front()
         {
             let place = append.place;

@@ -24,6 +24,7 @@ use append::QueuedAppend;
 pub use commit_strategy::CommitStrategy;
 use conversion::Conversions;
 use fetch_wait::FetchWait;
+use millrace_base::Few;
 use millrace_base::inject_fault;
 use millrace_base::limits::{DIRECT_APPEND_BYTES_MAX, WAL_ENTRY_BYTES_MAX};
 use millrace_formats::types::{Nanos, Offset, TopicPartition, Uuid};
@@ -49,6 +50,7 @@ use crate::shard::pending::PendingAppends;
 use crate::shard::{PartitionState, Shard, ShardSettings};
 use crate::wal::allocator::Wal;
 use crate::wal::entry::EntrySize;
+use crate::wal::format::EntryHeader;
 
 /// Appends from their arrival until they are durable, and the write-ahead log.
 #[derive(Debug)]
@@ -60,6 +62,8 @@ pub struct CommitPipeline {
     /// Appends that wait until a batch has the compression of its topic.
     conversions: Conversions,
     wal: Wal,
+    /// That of the last entry, for its memory.
+    entry_header: EntryHeader,
     wal_growth: WalGrowth,
     wal_volume: Option<WalVolume>,
     /// When the write-ahead log is used again after a write to it found the disk full.
@@ -111,6 +115,7 @@ impl CommitPipeline {
             deferred: VecDeque::new(),
             conversions: Conversions::default(),
             wal,
+            entry_header: EntryHeader::default(),
             wal_growth: WalGrowth::new(may_grow_wal),
             wal_volume: wal_id.map(WalVolume::new),
             wal_retry_at: Nanos::default(),
@@ -267,14 +272,18 @@ impl Shard {
         self.commits.report_to_host(now.monotonic, effects);
         let has_work = !self.commits.dirty.is_empty() || self.commits.host.has_waiting_parts();
         // A shard that stops runs no timers.
-        if !self.commits.fetch_wait.holds(now.monotonic, has_work && !self.is_closing) {
+        if !self.commits.fetch_wait.holds(now.monotonic, has_work && !self.is_closing)
+            && (has_work || self.commits.has_turns())
+        {
             self.begin_commit(now.monotonic, effects);
         }
         if self.commits.is_committing() {
             self.commits.fetch_wait.commit_started(now.monotonic);
         }
-        for id in self.commits.take_reclaims(effects) {
-            self.flush_to_reclaim(id, effects);
+        if self.commits.may_reclaim() {
+            for id in self.commits.take_reclaims(effects) {
+                self.flush_to_reclaim(id, effects);
+            }
         }
         self.grow_wal(now.monotonic, effects);
         self.log_starts.save(effects);
@@ -322,7 +331,7 @@ impl Shard {
         } else if !(is_usable && self.write_entry(now, &ranges, size, effects)) {
             return self.commit_without_wal(now, &ranges, effects);
         }
-        for (_, range) in ranges {
+        for (_, range) in &ranges {
             self.commits.path.joint_write_started(now, range.to - range.from);
         }
     }
@@ -333,8 +342,8 @@ impl Shard {
         now: Nanos,
         size: &mut EntrySize,
         effects: &mut Vec<Effect>,
-    ) -> Vec<(TopicPartition, WalRange)> {
-        let mut ranges = Vec::new();
+    ) -> Few<(TopicPartition, WalRange)> {
+        let mut ranges = Few::None;
         let can_join = self.commits.can_join(now);
         let is_serial = self.commits.path.is_serial();
         let (request, last_in_turn) = self.next_turn().unzip();
@@ -345,13 +354,14 @@ impl Shard {
         let direct_bytes = self.commits.path.direct_append_bytes();
         let delays_separate = self.commits.path.delays_separate_writes();
         let parts_bytes = size.bytes();
-        for (id, arrival) in std::mem::take(&mut self.commits.dirty) {
+        let mut dirty = std::mem::take(&mut self.commits.dirty);
+        dirty.retain(|&id, &mut arrival| {
             let Some(PartitionState::Open(partition)) = self.partitions.get_mut(&id) else {
-                continue;
+                return false;
             };
             if self.full_disk.blocks(id) {
                 // Its earlier write is retried after a delay, and later records must not overtake it.
-                continue;
+                return false;
             }
             let bytes = partition.unscheduled_bytes();
             // The loss of a WAL volume, or of entries that were not flushed, must not take topics, users or producer ids with it.
@@ -367,9 +377,7 @@ impl Shard {
                 false => partition.plan_commit(can_join, direct_bytes),
             };
             match plan {
-                CommitPlan::Later => {
-                    self.commits.dirty.insert(id, arrival);
-                }
+                CommitPlan::Later => return true,
                 CommitPlan::Segments(writes) => {
                     let dir = partition.dir.clone();
                     let written: u64 = writes.iter().map(SegmentWrite::bytes).sum();
@@ -389,14 +397,15 @@ impl Shard {
                     let larger = size.with(&wal_range(partition.log_id(), range));
                     if larger.bytes() > WAL_ENTRY_BYTES_MAX.get() {
                         partition.unschedule(range);
-                        self.commits.dirty.insert(id, arrival);
-                    } else {
-                        *size = larger;
-                        ranges.push((id, range));
+                        return true;
                     }
+                    *size = larger;
+                    ranges.push((id, range));
                 }
             }
-        }
+            false
+        });
+        self.commits.dirty = dirty;
         if !ranges.is_empty() {
             self.commits.path.wal_write_started(size.bytes() - parts_bytes);
         }

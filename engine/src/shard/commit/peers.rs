@@ -83,9 +83,10 @@ impl CommitPipeline {
         effects: &mut Vec<Effect>,
     ) {
         let Role::Host { selector, shard, guests, .. } = &mut self.role else { return };
-        for (shard, work) in report.into_iter().chain([(*shard, self.path.take_work(now))]) {
-            selector.add(shard, work);
+        if let Some((guest, work)) = report {
+            selector.add(guest, work);
         }
+        selector.add(*shard, self.path.take_work(now));
         let policy = selector.update(now);
         if policy != (Policy { strategy: self.path.strategy, shares_wal: self.shares_wal }) {
             let tell = |guest: &ShardId| Effect::Tell(*guest, CommitMessage::Policy(policy));
@@ -98,6 +99,12 @@ impl CommitPipeline {
         (self.path.strategy, self.shares_wal) = (policy.strategy, policy.shares_wal);
     }
 
+    /// Whether there is a turn to end or to grant.
+    pub(super) fn has_turns(&self) -> bool {
+        self.turn != Turn::None
+            || matches!(&self.role, Role::Host { turns, .. } if !turns.is_empty())
+    }
+
     /// Ends the shard's turn if its writes have ended, and asks for the next one if there is a `request`. Returns whether these
     /// partitions may be written now, which they have to be if the shard `can_join`.
     pub(super) fn take_turn(
@@ -107,6 +114,9 @@ impl CommitPipeline {
         effects: &mut Vec<Effect>,
     ) -> bool {
         let request = request.filter(|_| self.shares_wal);
+        if request.is_none() && !self.has_turns() {
+            return true;
+        }
         let is_changed = match self.turn {
             Turn::None => request.is_some(),
             Turn::Requested | Turn::Granted => request.is_none(),
@@ -165,6 +175,12 @@ impl CommitPipeline {
                 guest.tell_host(CommitMessage::Work(work), effects);
             }
         }
+    }
+
+    /// Whether [`Self::take_reclaims`] can find anything.
+    pub(super) fn may_reclaim(&self) -> bool {
+        self.wal.flush_pressure() > 0
+            || self.role.guest().is_some_and(|it| it.pins_wanted_file(&self.wal))
     }
 
     /// The partitions to flush now so that files can be reused. The fuller a log, the more of them; commits keep priority on the disk.

@@ -49,6 +49,11 @@ impl Turns {
         };
     }
 
+    /// Whether no shard has a turn or wants one.
+    pub fn is_empty(&self) -> bool {
+        self.requests.is_empty()
+    }
+
     /// Returns a shard that may write now. The oldest appends come first, because that completes whole requests.
     pub fn grant(&mut self) -> Option<ShardId> {
         let (mut partitions, mut writes) = (0, 0);

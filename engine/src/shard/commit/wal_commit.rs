@@ -1,7 +1,5 @@
 //! Commits through a write-ahead log, that of the shard or that of its host: their entries, and their results.
 
-use std::collections::BTreeMap;
-
 use millrace_formats::types::{LogId, Nanos, ShardId, TopicPartition};
 
 use super::CommitPipeline;
@@ -10,12 +8,13 @@ use super::shared_wal::guest::LogEnds;
 use crate::log::tail::Tail;
 use crate::partition::append::Clock;
 use crate::partition::commit::WalRange;
+use crate::partition_map::PartitionMap;
 use crate::shard::event::{Commit, Effect, Job, StorageError, WalWrite};
 use crate::shard::{PartitionState, Shard};
 use crate::wal::entry::{EntryBuilder, EntrySize, RedoRange};
-use crate::wal::part::EntryPart;
+use crate::wal::part::{Content, EntryPart};
 
-type Partitions = BTreeMap<TopicPartition, PartitionState>;
+type Partitions = PartitionMap<PartitionState>;
 
 pub(super) fn wal_range(log: LogId, range: WalRange) -> RedoRange {
     RedoRange { log, segment: range.segment, from: range.from, to: range.to }
@@ -44,17 +43,19 @@ impl CommitPipeline {
         ranges: &[(TopicPartition, WalRange)],
         effects: &mut Vec<Effect>,
     ) {
-        let (mut part, mut bytes) = (EntryPart::default(), 0);
-        for (range @ RedoRange { from, to, .. }, tail) in with_tails(partitions, ranges) {
-            bytes += range.bytes();
-            if range.is_out_of_line() {
-                let (blocks, crc) =
-                    (tail.aligned_slices(from, to).1, tail.append_checksum(0, from, to));
-                part.add_out_of_line(&range, blocks, crc);
-            } else {
-                part.add_inline(&range, |target| tail.copy_to(from, to, target));
-            }
-        }
+        let contents =
+            with_tails(partitions, ranges).map(|(range @ RedoRange { from, to, .. }, tail)| {
+                let content = match range.is_out_of_line() {
+                    true => Content::OutOfLine(
+                        tail.aligned_slices(from, to).1,
+                        tail.append_checksum(0, from, to),
+                    ),
+                    false => Content::Inline(tail.share(from, to)),
+                };
+                (range, content)
+            });
+        let part = EntryPart(contents.collect());
+        let bytes = ranges.iter().map(|(_, range)| range.to - range.from).sum();
         let guest = self.role.guest_mut().expect("only guests send parts");
         guest.send(part, ends_of(ranges), bytes, &self.wal, effects);
     }
@@ -69,7 +70,7 @@ impl Shard {
         size: EntrySize,
         effects: &mut Vec<Effect>,
     ) -> bool {
-        let CommitPipeline { wal, host, role, running, .. } = &mut self.commits;
+        let CommitPipeline { wal, host, role, running, entry_header, .. } = &mut self.commits;
         let Some(position) = wal.allocate(size.bytes()) else {
             if host.has_chosen_parts() {
                 host.refuse_all(wal, effects);
@@ -82,7 +83,7 @@ impl Shard {
         if let Some(guest) = role.guest_mut() {
             guest.note_own_entry(position.file_sequence);
         }
-        let mut entry = EntryBuilder::new(&self.pool, wal.shard(), position, size);
+        let mut entry = EntryBuilder::new(&self.pool, wal.shard(), position, size, entry_header);
         for (range @ RedoRange { from, to, .. }, tail) in with_tails(&self.partitions, ranges) {
             if range.is_out_of_line() {
                 let blocks = tail.aligned_slices(from, to).1;
@@ -94,7 +95,9 @@ impl Shard {
         for &(id, range) in ranges {
             wal.pin(id, position.file_sequence, range.to_offset);
         }
-        host.write_parts(now, &mut entry, position, wal);
+        if host.has_chosen_parts() {
+            host.write_parts(now, &mut entry, position, wal);
+        }
         running.logged = (!ranges.is_empty()).then(|| ends_of(ranges));
         let wal = WalWrite { position, slices: entry.finish() };
         effects.push(Effect::Run(Job::Commit(Commit { wal, fsync: self.settings.fsync })));
@@ -167,7 +170,7 @@ impl Shard {
         effects: &mut Vec<Effect>,
     ) {
         self.commits.end_commit_if_finished(now.monotonic, effects);
-        for (id, end) in ends {
+        for &(id, end) in &ends {
             if is_durable {
                 debug_assert!(
                     self.partition(id).is_none_or(|open| !open.has_unlogged_records()),

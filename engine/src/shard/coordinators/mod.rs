@@ -270,7 +270,7 @@ impl Shard {
             return effects.push(GroupCoordinator::reply(caller, refusal));
         };
         let partition = TopicPartition { topic_id, partition: call.partition };
-        if let GroupCall::TxnOffsetCommit(commit) = &call.call {
+        if let GroupCall::TxnOffsetCommit(commit) = &*call.call {
             // The call must not be queued, because a marker could overtake it after the check.
             if self.is_opening(partition) || self.coordinators.is_loading(partition) {
                 let refusal = Err(CoordinatorError::LoadInProgress);
@@ -281,7 +281,7 @@ impl Shard {
                 return effects.push(GroupCoordinator::reply(caller, refusal));
             }
         }
-        self.call_coordinator::<GroupCoordinator>(now, caller, partition, call.call, effects);
+        self.call_coordinator::<GroupCoordinator>(now, caller, partition, *call.call, effects);
     }
 
     pub(super) fn call_coordinator<C: Kind>(

@@ -128,6 +128,7 @@ impl LogState {
 
     /// The result of a consumer's read that takes no records. `None` if only the shard can tell.
     #[must_use]
+    #[inline]
     pub fn read_nothing(
         &self,
         item: &ReadItem,
@@ -173,7 +174,7 @@ impl Shard {
     /// Keeps the records of a partition in memory for a reader that waits, as one does during a long transaction.
     pub fn note_waiting_reader(&mut self, id: TopicPartition) {
         let now = self.last_iteration;
-        if let Some(partition) = self.partition_mut(id) {
+        if let Some(PartitionState::Open(partition)) = self.partitions.get_mut_unnoticed(&id) {
             partition.last_read = Some(now);
         }
     }
@@ -181,6 +182,6 @@ impl Shard {
     /// Exchanges the changes since the last call for empty lists.
     pub fn take_log_changes(&mut self, empty: &mut LogChanges) {
         std::mem::swap(&mut self.log_changes, empty);
-        empty.touched.extend(self.partitions.take_touched());
+        self.partitions.take_touched(&mut empty.touched);
     }
 }

@@ -123,8 +123,8 @@ impl Shard {
             results.push(None);
         }
         let pending = (kind.pending)(&mut self.queries);
-        if let Some((reply, results)) = pending.add(reply, (), results) {
-            effects.push(reply.with(results));
+        if let Some((reply, results)) = pending.add(reply, (), results.into()) {
+            effects.push(reply.with(results.into()));
         }
     }
 
@@ -139,7 +139,7 @@ impl Shard {
     {
         let pending = (kind.pending)(&mut self.queries);
         if let Some((reply, (), results)) = pending.complete_item(place, result) {
-            effects.push(reply.with(results));
+            effects.push(reply.with(results.into()));
         }
     }
 

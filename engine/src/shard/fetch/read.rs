@@ -1,11 +1,13 @@
 //! Reads. Records in memory are returned at once; others are read from segment files by a job.
 
 use bytes::Bytes;
-use millrace_base::limits::{CHUNK_BYTES, COPIED_SLICE_DIVISOR, READ_BYTES_MAX};
+use millrace_base::Few;
+use millrace_base::limits::{CHUNK_BYTES, READ_BYTES_MAX};
 use millrace_formats::record::batches::whole_batches;
-use millrace_formats::types::{Offset, TopicPartition};
+use millrace_formats::types::{Nanos, Offset, TopicPartition};
 
 use super::log_state::Audience;
+use crate::log::tail::is_copied;
 use crate::log::transaction_index::{AbortedTransaction, sort_by_marker};
 use crate::partition::Partition;
 use crate::partition::append::Clock;
@@ -45,7 +47,7 @@ impl Shard {
         read: Read,
         effects: &mut Vec<Effect>,
     ) {
-        let Read { items, bytes_max, mut needs_one, isolation, reader } = read;
+        let Read { mut items, bytes_max, mut needs_one, isolation, reader } = read;
         let audience = match reader {
             Reader::Consumer { .. } => Audience::Consumers,
             Reader::Follower(_) => Audience::Followers,
@@ -53,37 +55,30 @@ impl Shard {
         let call = self.reads.next();
         let mut bytes_left = bytes_max;
         let mut disk_reads = Vec::new();
-        let mut results = Vec::with_capacity(items.len());
-        for (slot, mut item) in items.into_iter().enumerate() {
-            if let Some(partition) = self.partition_mut(item.partition) {
-                partition.last_read = Some(now.monotonic);
-            }
+        let mut results = Few::with_capacity(items.len());
+        for (slot, item) in items.iter_mut().enumerate() {
             let is_held_back = item.bytes_max == 0 && audience == Audience::Followers;
             item.bytes_max = item.bytes_max.min(bytes_left);
             let referral = match &reader {
                 Reader::Consumer { rack: None } => Ok(None),
-                Reader::Consumer { rack: Some(rack) } => Ok(self.refer_consumer(rack, &item)),
+                Reader::Consumer { rack: Some(rack) } => Ok(self.refer_consumer(rack, item)),
                 Reader::Follower(follower) => {
-                    self.record_follower_fetch(now, *follower, &item, effects).map(|()| None)
+                    self.record_follower_fetch(now, *follower, item, effects).map(|()| None)
                 }
             };
             let result = match referral {
-                Ok(None) => self.read_item(&item, needs_one && !is_held_back, isolation),
+                Ok(None) => self.read_item(item, needs_one && !is_held_back, isolation),
                 Ok(Some(part)) => Ok(ItemRead::Done(part)),
                 Err(error) => Err(error),
             };
+            self.note_read(now.monotonic, item.partition, &result);
             if matches!(result, Ok(_) | Err(ReadError::Opening)) {
                 self.log_changes.read.push((item.partition, reply.caller.shard, audience));
             }
             match result {
                 Ok(ItemRead::Done(mut part)) => {
-                    if part.bytes > 0
-                        && let Some(partition) = self.partition_mut(item.partition)
-                    {
-                        partition.last_cache_hit = Some(now.monotonic);
-                    }
                     if let Reader::Follower(follower) = &reader {
-                        self.note_follower_read(now, follower.broker, &item, &mut part);
+                        self.note_follower_read(now, follower.broker, item, &mut part);
                     }
                     bytes_left = bytes_left.saturating_sub(part.bytes);
                     needs_one &= part.bytes == 0;
@@ -99,6 +94,7 @@ impl Shard {
                     bytes_left = bytes_left.saturating_sub(plan.bytes_max.min(rest).max(1));
                     let place = CallItem { call, slot };
                     let aborted = self.start_disk_read(place, item.partition, plan, effects);
+                    let item = item.clone();
                     disk_reads.push(PendingDiskRead {
                         slot,
                         item,
@@ -118,14 +114,38 @@ impl Shard {
         }
     }
 
+    /// Reads for a consumer that has the view of the log, between two iterations. `None` if that needs the disk, or fails.
+    pub(crate) fn read_from_memory(
+        &mut self,
+        now: Nanos,
+        item: &ReadItem,
+        needs_one: bool,
+        isolation: Isolation,
+    ) -> Option<ReadPart> {
+        let result = self.read_item(item, needs_one, isolation);
+        self.note_read(now, item.partition, &result);
+        let Ok(ItemRead::Done(part)) = result else { return None };
+        Some(part)
+    }
+
+    fn note_read(&mut self, now: Nanos, id: TopicPartition, result: &Result<ItemRead, ReadError>) {
+        if let Some(PartitionState::Open(partition)) = self.partitions.get_mut_unnoticed(&id) {
+            partition.last_read = Some(now);
+            if matches!(result, Ok(ItemRead::Done(part)) if part.bytes > 0) {
+                partition.last_cache_hit = Some(now);
+            }
+        }
+    }
+
     fn read_item(
         &self,
         item: &ReadItem,
         needs_one: bool,
         isolation: Isolation,
     ) -> Result<ItemRead, ReadError> {
-        let partition =
-            self.partition(item.partition).ok_or(self.unavailable_reason(item.partition))?;
+        let partition = self
+            .partition(item.partition)
+            .ok_or_else(|| self.unavailable_reason(item.partition))?;
         partition.check_reader(item.leader_epoch, isolation)?;
         // Any other answer would make consumers reset their position, and followers remove the records that are lost here.
         if partition.unrecoverable_tail.is_some() && item.offset >= partition.offsets.log_end() {
@@ -209,9 +229,14 @@ impl Shard {
                 (read.item.offset, read.item.last_fetched_epoch) = (next_offset, -1);
                 return self.continue_read(place, read, effects);
             }
-            Ok(DiskRecords { slices, next_offset, mut aborted }) => {
+            Ok(DiskRecords { mut slices, next_offset, mut aborted }) => {
+                for slice in
+                    slices.iter_mut().filter(|it| is_copied(it.len(), READ_BYTES_MAX.get()))
+                {
+                    *slice = Bytes::copy_from_slice(slice);
+                }
                 read.part.is_from_disk = true;
-                read.part.set_records(slices, next_offset, READ_BYTES_MAX.get());
+                read.part.set_records(slices.into(), next_offset, READ_BYTES_MAX.get());
                 aborted.append(&mut read.aborted);
                 sort_by_marker(&mut aborted);
                 read.part.set_aborted(&aborted);
@@ -318,17 +343,12 @@ impl ReadPart {
         }
     }
 
-    /// Sets the records, which are slices of memory blocks of `block_bytes`. Each slice pins its whole block, so short
-    /// slices are copied.
-    fn set_records(&mut self, mut records: Vec<Bytes>, next_offset: Offset, block_bytes: usize) {
-        for slice in &mut records {
-            self.bytes += slice.len();
-            if slice.len() < block_bytes / COPIED_SLICE_DIVISOR {
-                *slice = Bytes::copy_from_slice(slice);
-                self.pinned_bytes += slice.len();
-            } else {
-                self.pinned_bytes += slice.len().max(block_bytes);
-            }
+    /// Sets the records. Those that are not copies pin a memory block of `block_bytes`.
+    fn set_records(&mut self, records: Few<Bytes>, next_offset: Offset, block_bytes: usize) {
+        for len in records.iter().map(Bytes::len) {
+            self.bytes += len;
+            self.pinned_bytes +=
+                if is_copied(len, block_bytes) { len } else { len.max(block_bytes) };
         }
         self.records = records;
         self.next_offset = next_offset;
@@ -344,7 +364,7 @@ impl ReadPart {
     pub fn truncate(&mut self, bytes_max: usize, offset: Offset) {
         let (bytes, next_offset) = whole_batches(&self.records, bytes_max);
         let mut left = bytes;
-        for slice in &mut self.records {
+        for slice in self.records.iter_mut() {
             slice.truncate(left);
             left -= slice.len();
         }

@@ -381,7 +381,7 @@ impl Shard {
         if !is_here && self.moves.is_closed(id) {
             self.remove_partition(now, changed, Some(Evidence::Copy), effects);
         } else if is_here && self.moves.incoming.contains_key(&id) {
-            self.partitions.entry(id).or_insert(PartitionState::Opening(Vec::new()));
+            self.partitions.insert_if_missing(id, PartitionState::Opening(Vec::new()));
         }
     }
 

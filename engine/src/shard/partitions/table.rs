@@ -1,22 +1,23 @@
 //! The partitions of a shard. The table notes each mutable access, so no code can change a log and forget to wake its readers.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::{Entry, IterMut};
 use std::ops::Deref;
 
 use millrace_formats::types::TopicPartition;
 
+use crate::partition_map::PartitionMap;
+
 #[derive(Debug)]
 pub(in crate::shard) struct PartitionTable<T> {
-    states: BTreeMap<TopicPartition, T>,
+    states: PartitionMap<T>,
     touched: Vec<TopicPartition>,
 }
 
 impl<T> PartitionTable<T> {
-    pub const fn new() -> Self {
-        Self { states: BTreeMap::new(), touched: Vec::new() }
+    pub fn new() -> Self {
+        Self { states: PartitionMap::default(), touched: Vec::new() }
     }
 
+    #[inline]
     pub fn get_mut(&mut self, id: &TopicPartition) -> Option<&mut T> {
         self.touch(*id).get_mut(id)
     }
@@ -29,11 +30,16 @@ impl<T> PartitionTable<T> {
         self.touch(*id).remove(id)
     }
 
-    pub fn entry(&mut self, id: TopicPartition) -> Entry<'_, TopicPartition, T> {
-        self.touch(id).entry(id)
+    /// For changes that readers do not see, such as the time of their last read.
+    pub fn get_mut_unnoticed(&mut self, id: &TopicPartition) -> Option<&mut T> {
+        self.states.get_mut(id)
     }
 
-    pub fn iter_mut(&mut self) -> IterMut<'_, TopicPartition, T> {
+    pub fn insert_if_missing(&mut self, id: TopicPartition, state: T) {
+        self.touch(id).get_or_insert_with(id, || state);
+    }
+
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = (&TopicPartition, &mut T)> {
         self.touched.extend(self.states.keys());
         self.states.iter_mut()
     }
@@ -42,12 +48,13 @@ impl<T> PartitionTable<T> {
         self.iter_mut().map(|(_, state)| state)
     }
 
-    /// Takes the partitions that may have changed. One may occur several times.
-    pub fn take_touched(&mut self) -> impl Iterator<Item = TopicPartition> {
-        self.touched.drain(..)
+    /// Exchanges the partitions that may have changed for an empty list. One may occur several times.
+    pub fn take_touched(&mut self, empty: &mut Vec<TopicPartition>) {
+        std::mem::swap(&mut self.touched, empty);
     }
 
-    fn touch(&mut self, id: TopicPartition) -> &mut BTreeMap<TopicPartition, T> {
+    #[inline]
+    fn touch(&mut self, id: TopicPartition) -> &mut PartitionMap<T> {
         if self.touched.last() != Some(&id) {
             self.touched.push(id);
         }
@@ -56,7 +63,7 @@ impl<T> PartitionTable<T> {
 }
 
 impl<T> Deref for PartitionTable<T> {
-    type Target = BTreeMap<TopicPartition, T>;
+    type Target = PartitionMap<T>;
 
     fn deref(&self) -> &Self::Target {
         &self.states

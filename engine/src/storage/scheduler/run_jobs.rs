@@ -9,7 +9,7 @@ use millrace_io::Env;
 use millrace_io::taken_names::{Removal, wait_for_removals};
 
 use crate::partition::AppendError;
-use crate::shard::event::{Conversion, ConvertedBatch, Event, Job, Open, StorageError};
+use crate::shard::event::{Commit, Conversion, ConvertedBatch, Event, Job, Open, StorageError};
 use crate::shard::tiering::job::TieringWork;
 use crate::storage::Storage;
 use crate::storage::integrity::scrub;
@@ -61,22 +61,20 @@ enum OrderingToken {
 }
 
 /// Counts a job as running until dropped.
-pub(crate) struct RunningJobGuard(Box<dyn Fn()>);
+pub(crate) struct RunningJobGuard(Storage);
 
 impl Drop for RunningJobGuard {
     fn drop(&mut self) {
-        (self.0)();
+        let Self(storage) = self;
+        storage.0.running_jobs.update(|count| count - 1);
+        storage.env().notify();
     }
 }
 
 impl Storage {
-    pub(in crate::storage) fn track_running(&self) -> RunningJobGuard {
+    pub(crate) fn track_running(&self) -> RunningJobGuard {
         self.0.running_jobs.set(self.0.running_jobs.get() + 1);
-        let storage = self.clone();
-        RunningJobGuard(Box::new(move || {
-            storage.0.running_jobs.set(storage.0.running_jobs.get() - 1);
-            storage.env().notify();
-        }))
+        RunningJobGuard(self.clone())
     }
 
     /// Accepts a job. Must be called in the order in which the shard issued the jobs. Does no I/O.
@@ -158,7 +156,7 @@ impl Storage {
     pub async fn run_queued(&self, queued: QueuedJob, emit: &dyn Fn(Event)) {
         let QueuedJob { job, ordering, _running: running, _opening } = queued;
         match (job, ordering) {
-            (Job::Commit(commit), _) => emit(Event::Committed(commit::commit(self, commit).await)),
+            (Job::Commit(commit), _) => emit(Event::Committed(self.commit(commit).await)),
             (
                 Job::Flush { partition, writes, truncate_to_content, fsync, priority, .. },
                 OrderingToken::Dir(dir),
@@ -166,9 +164,14 @@ impl Storage {
                 let options = WriteOptions { fsync, truncate_to_content, priority };
                 emit(flush::flush(self, &dir, partition, writes, options).await);
             }
-            // Their state is large. Without the box, each commit would allocate and copy it.
+            // Their state is large. Without the box, each flush would allocate and copy it.
             (job, ordering) => Box::pin(self.run_other(job, ordering, running, emit)).await,
         }
+    }
+
+    /// Runs a [`Job::Commit`], which needs no place in any queue.
+    pub(crate) fn commit(&self, entry: Commit) -> impl Future<Output = Result<(), StorageError>> {
+        commit::commit(self, entry)
     }
 
     /// Runs a job that does not write appended records.

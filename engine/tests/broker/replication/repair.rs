@@ -161,7 +161,7 @@ fn read(
     offset: Offset,
     isolation: Isolation,
 ) -> Result<(Vec<u8>, Vec<Offset>), ReadError> {
-    let part = node.call(read_call(PARTITION, offset, 1, isolation)).remove(0)?;
+    let part = node.call(read_call(PARTITION, offset, 1, isolation)).pop().unwrap()?;
     Ok((part.records.concat(), part.aborted.iter().map(|(_, first)| *first).collect()))
 }
 

@@ -127,7 +127,7 @@ pub async fn fetch(
 ) -> Result<ReadPart, ReadError> {
     let partition = partition(client, TOPIC);
     let read = read_call(partition, offset, bytes_max, Isolation::Committed);
-    client.call(client.owner(partition), read).await.remove(0)
+    client.call(client.owner(partition), read).await.pop().unwrap()
 }
 
 /// The offsets of the records that Kafka's consumer returns. It knows aborted transactions only within one response.

@@ -17,9 +17,9 @@ use super::super::{Broker, RequestContext};
 use super::held_back::ThrottledReads;
 use super::{
     FollowerSubscription, bounds, error_response, partition_response, readable_partitions,
-    refers_consumers, response, session_client,
+    refers_consumers, refusal, session_client, set_topics,
 };
-use crate::fetch_reader::{Bounds, FetchReader};
+use crate::fetch_reader::{Bounds, FetchReader, ReadLists};
 use crate::fetch_sessions::{
     FetchContext, FetchPartition, FetchedPartition, SessionClient, TopicKey, is_full_fetch,
 };
@@ -57,10 +57,11 @@ pub(super) async fn handle(
     let known = meta.peer.follower.take().filter(|known| known.next_request == continued);
     let changed = known.as_ref().map(|known| known.changes.take_changed());
     let client = SessionClient { changed: changed.as_ref(), ..session_client(meta) };
-    let context = match ctx.fetch_sessions.open(started, client, meta.version(), &request) {
-        Ok(context) => context,
-        Err(error) => return (error_response(error), None),
-    };
+    let context =
+        match ctx.fetch_sessions.open(started, client, meta.version(), &request, Vec::new()) {
+            Ok(context) => context,
+            Err(error) => return (error_response(error), None),
+        };
     ctx.client.signals().follower_fetches.record(follower.broker, started);
     let mut subscription =
         known.unwrap_or_else(|| Box::new(FollowerSubscription::new(&ctx.client)));
@@ -80,7 +81,7 @@ pub(super) async fn handle(
         changes,
         idle_deadline,
         results: Results::new(),
-        refused: Vec::new(),
+        refused: BTreeMap::new(),
     };
     let times = fetch.read(ctx, follower.broker, bounds, started, memory).await;
     let (context, mut parts) = fetch.finish(meta.version());
@@ -92,7 +93,9 @@ pub(super) async fn handle(
     meta.peer.better_shard.set(subscription.better_shard(&ctx.client, now));
     subscription.next_request = Some((session_id, context.next_epoch()));
     meta.peer.follower.replace(Some(subscription).filter(|_| session_id != 0));
-    (response(ctx, meta, session_id, parts), Some(times))
+    let mut response = FetchResponse { session_id, ..FetchResponse::default() };
+    set_topics(ctx, meta, &mut parts, &mut response);
+    (response, Some(times))
 }
 
 fn idle_wait_ms(ctx: &Broker, request: &FetchRequest) -> u64 {
@@ -108,7 +111,7 @@ struct FollowerFetch<'a> {
     idle_deadline: Nanos,
     results: Results,
     /// The errors of partitions that were not read.
-    refused: Vec<Option<FetchResponsePartition>>,
+    refused: BTreeMap<usize, ErrorCode>,
 }
 
 impl FollowerFetch<'_> {
@@ -125,18 +128,13 @@ impl FollowerFetch<'_> {
         let mut unread: BTreeSet<usize> = (0..self.context.partitions.len()).collect();
         let (mut waited_ns, mut is_cold, mut deadline) = (None, false, bounds.deadline);
         loop {
-            self.refused.resize(self.context.partitions.len(), None);
+            let (mut targets, mut lists) = (Vec::new(), ReadLists::default());
             let indexes = unread.iter().copied();
-            let mut targets = readable_partitions(
-                ctx,
-                &self.context,
-                indexes,
-                false,
-                |_| Ok(()),
-                &mut self.refused,
-            );
+            let refused =
+                readable_partitions(ctx, &self.context, indexes, false, |_| Ok(()), &mut targets);
+            self.refused.extend(refused);
             targets.iter().for_each(|target| self.changes.subscribe(target.item.partition));
-            let has_error = unread.iter().any(|index| self.refused[*index].is_some());
+            let has_error = unread.iter().any(|index| self.refused.contains_key(index));
             let (throttle, image) = (&ctx.leader_throttle, ctx.image());
             let reads = ThrottledReads::hold_back(
                 throttle,
@@ -146,8 +144,9 @@ impl FollowerFetch<'_> {
                 bounds.bytes_max,
                 &mut targets,
             );
-            let read = FetchReader::new(&ctx.client, bounds.clone(), started, targets);
-            let read = read.read_within_budget(memory).await;
+            let read = FetchReader::new(&ctx.client, bounds.clone(), started, &targets);
+            read.read_within_budget(memory, &mut lists).await;
+            let read = { lists }.results;
             let now = env.now();
             let held = reads.finish(now, &read);
             let has_news = has_error || read.iter().any(|(_, part)| is_news(part));
@@ -194,16 +193,16 @@ impl FollowerFetch<'_> {
     /// Returns the responses. The next fetch reads the partitions again that had records or an error.
     fn finish(mut self, version: i16) -> (FetchContext, Vec<FetchedPartition>) {
         let mut parts = Vec::new();
-        for (index, (wanted, refused)) in
-            self.context.partitions.iter().zip(self.refused).enumerate()
-        {
+        for (index, wanted) in self.context.partitions.iter().enumerate() {
+            let refused = self.refused.get(&index).map(|error| refusal(wanted, *error));
             let result = self.results.remove(&index);
             if (refused.is_some() || !result.as_ref().is_some_and(is_settled))
                 && let Some(id) = id_of(wanted)
             {
                 self.changes.mark_changed(id);
             }
-            let read = || Some(partition_response(wanted, Isolation::LogEnd, version, result?));
+            let read =
+                || Some(partition_response(wanted, Isolation::LogEnd, version, &mut result?));
             parts.extend(refused.or_else(read).map(|part| (wanted.topic.clone(), part)));
         }
         (self.context, parts)

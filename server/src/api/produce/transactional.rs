@@ -6,6 +6,7 @@
 use std::cell::RefCell;
 use std::rc::{Rc, Weak};
 
+use millrace_base::Few;
 use millrace_coordinators::coordinator::ProducerIdAndEpoch;
 use millrace_engine::shard::call::{Append, AppendItem, AppendOrigin};
 use millrace_formats::codec::Records;
@@ -118,7 +119,7 @@ async fn send(broker: &Broker, transaction: Option<&Transaction>, append: Append
             _ => origin,
         };
         errors.push(None);
-        calls.push((item.partition, Append { items: vec![item], acks, timeout_ms, origin }));
+        calls.push((item.partition, Append { items: Few::One(item), acks, timeout_ms, origin }));
     }
     (Scatter::begin_each(&broker.client, calls), errors)
 }

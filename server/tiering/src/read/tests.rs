@@ -184,7 +184,7 @@ fn gaps_of_compaction_are_skipped_up_to_the_local_log() {
     }
     log.host.on_call(|call| {
         assert!(matches!(call, Call::Read(read) if read.items[0].offset == 3_000));
-        Reply::Read(vec![Ok(ReadPart { next_offset: 3_001, ..ReadPart::default() })])
+        Reply::Read(vec![Ok(ReadPart { next_offset: 3_001, ..ReadPart::default() })].into())
     });
     assert!(log.consume(0) == (kept.concat().concat(), None));
 }

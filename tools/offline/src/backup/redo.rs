@@ -223,7 +223,8 @@ mod tests {
             entry_sequence: 0,
             begins_file: true,
         };
-        let mut entry = EntryBuilder::new(&Pool::new(1 << 20), shard, position, size);
+        let mut header = Default::default();
+        let mut entry = EntryBuilder::new(&Pool::new(1 << 20), shard, position, size, &mut header);
         ranges.for_each(|range| entry.add_inline(&range, |target| target.fill(1)));
         let bytes: Vec<u8> = entry.finish().iter().flat_map(AlignedSlice::to_vec).collect();
         fs::write(dir.join(wal_file_name(shard, 0)), bytes).unwrap();

@@ -10,6 +10,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
+use millrace_base::Few;
 use millrace_formats::types::TimestampMs;
 use millrace_io::File;
 use millrace_io::memory::AlignedSlice;
@@ -45,7 +46,7 @@ impl File for BlockingFile {
         Ok(bytes.into())
     }
 
-    async fn write_at(&self, _: u64, _: Vec<AlignedSlice>) -> io::Result<()> {
+    async fn write_at(&self, _: u64, _: impl Into<Few<AlignedSlice>>) -> io::Result<()> {
         Err(read_only_error())
     }
 

@@ -341,12 +341,14 @@ pub fn append_late(context: &Rc<SimContext>, client: SimClient, to: Target) {
         let records = build_batch(id, 1, 100, client.env().wall_ms(), None);
         context.model.borrow_mut().record_sent(id, to.key, 1, records.clone(), None);
         let append = Append {
-            items: vec![AppendItem { partition: to.id, records }],
+            items: vec![AppendItem { partition: to.id, records }].into(),
             acks: Acks::All,
             timeout_ms: REQUEST_TIMEOUT_MS,
             origin: AppendOrigin::Client { zstd_allowed: true },
         };
-        if let Ok(appended) = client.call(client.owner(to.id), append).await.results.remove(0) {
+        if let Ok(appended) =
+            client.call(client.owner(to.id), append).await.results.pop().expect("one result")
+        {
             let ack = context.model.borrow_mut().record_ack(id, appended.base_offset);
             context.check(ack);
         }

@@ -198,13 +198,13 @@ async fn read(
     };
     let (items, isolation) = (vec![item], Isolation::Uncommitted);
     let read = Read {
-        items,
+        items: items.into(),
         bytes_max: READ_BYTES_MAX,
         needs_one: true,
         isolation,
         reader: Reader::default(),
     };
-    client.call(client.owner(partition), read).await.remove(0)
+    client.call(client.owner(partition), read).await.pop().expect("one result")
 }
 
 /// Whether all replicas are in sync.

@@ -137,6 +137,9 @@ impl Sockets {
 
     /// Tries all operations that can succeed.
     pub(super) fn transfer(&mut self, buffers: &BufferRing, completions: &mut Completions) {
+        if self.due.is_empty() {
+            return;
+        }
         let mut due = std::mem::take(&mut self.due);
         for (fd, direction) in due.drain(..) {
             let Some(socket) = self.sockets.get_mut(&fd) else { continue };

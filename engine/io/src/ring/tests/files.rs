@@ -42,7 +42,7 @@ fn file_returns_what_was_written() {
         let firsts: Vec<u8> = bytes.chunks(BLOCK_BYTES).map(|block| block[0]).collect();
         assert_eq!(firsts, [0, 1, 2, 9, 0]);
         // More slices than one operation can take.
-        let many = (0..1030).map(|i| blocks(env.pool(), 1, i as u8)).collect();
+        let many: Vec<_> = (0..1030).map(|i| blocks(env.pool(), 1, i as u8)).collect();
         file.write_durably(0, many).await.unwrap();
         let bytes = file.read_at(1024 * BLOCK, 4 * BLOCK_BYTES).await.unwrap();
         let lasts: Vec<u8> =

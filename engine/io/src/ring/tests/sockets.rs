@@ -103,7 +103,7 @@ async fn check_echo(env: &Env, address: SocketAddr, seed: usize, total: usize) {
     let data: Bytes = (0..total).map(|i| ((i * 31 + seed) >> 3) as u8).collect::<Vec<_>>().into();
     let parts: Vec<Bytes> = data.chunks(total / 5 + 1).map(|part| data.slice_ref(part)).collect();
     let sender = stream.clone();
-    env.spawn(async move { sender.send(parts).await.unwrap() });
+    env.spawn(async move { assert!(sender.send(parts).await.unwrap().is_empty()) });
     let mut echoed = BytesMut::with_capacity(total);
     while echoed.len() < total {
         // Uses both ways of receiving.

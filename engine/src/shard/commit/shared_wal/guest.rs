@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use millrace_base::Few;
 use millrace_base::inject_fault;
 use millrace_base::limits::{
     PIPELINED_PART_BYTES_MAX, PIPELINED_PARTS_MAX, SHARED_WAL_RETRY_MS_MAX, SHARED_WAL_RETRY_MS_MIN,
@@ -14,7 +15,7 @@ use crate::wal::allocator::Wal;
 use crate::wal::part::EntryPart;
 
 /// Partitions, each with the offset up to which a write makes it durable.
-pub(in crate::shard::commit) type LogEnds = Vec<(TopicPartition, Offset)>;
+pub(in crate::shard::commit) type LogEnds = Few<(TopicPartition, Offset)>;
 
 /// What a guest knows about the log of its host.
 #[derive(Debug)]
@@ -149,6 +150,11 @@ impl Guest {
 
     /// Whether the host urgently needs a file that this guest pins.
     pub fn is_reclaim_urgent(&self, wal: &Wal) -> bool {
-        self.reclaim.is_urgent && wal.oldest_pin().is_some_and(|pin| pin <= self.reclaim.sequence)
+        self.reclaim.is_urgent && self.pins_wanted_file(wal)
+    }
+
+    /// Whether this guest pins a file that the host has asked for.
+    pub fn pins_wanted_file(&self, wal: &Wal) -> bool {
+        wal.oldest_pin().is_some_and(|pin| pin <= self.reclaim.sequence)
     }
 }

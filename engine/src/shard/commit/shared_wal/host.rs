@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use millrace_base::Few;
 use millrace_base::limits::{CROWDED_RECLAIM_FLUSHES, URGENT_RECLAIM_FLUSHES, WAL_ENTRY_BYTES_MAX};
 use millrace_formats::types::{Nanos, ShardId};
 
@@ -29,7 +30,7 @@ pub(in crate::shard::commit) struct Host {
 #[derive(Debug)]
 struct Entry {
     /// The number of parts of each guest.
-    parts: BTreeMap<ShardId, usize>,
+    parts: Few<(ShardId, usize)>,
     sequence: u64,
     started: Nanos,
 }
@@ -85,17 +86,21 @@ impl Host {
     pub fn write_parts(
         &mut self,
         now: Nanos,
-        entry: &mut EntryBuilder,
+        entry: &mut EntryBuilder<'_>,
         position: WalPosition,
         wal: &mut Wal,
     ) {
-        let (mut parts, sequence) = (BTreeMap::new(), position.file_sequence);
+        let (mut parts, sequence) =
+            (Few::<(ShardId, usize)>::with_capacity(self.chosen.len()), position.file_sequence);
         for (guest, part) in self.chosen.drain(..) {
             part.write_to(entry);
             wal.pin_for_guest(guest, sequence);
-            *parts.entry(guest).or_default() += 1;
+            match parts.iter_mut().find(|(known, _)| *known == guest) {
+                Some((_, count)) => *count += 1,
+                None => parts.push((guest, 1)),
+            }
         }
-        self.writing = (!parts.is_empty()).then_some(Entry { parts, sequence, started: now });
+        self.writing = Some(Entry { parts, sequence, started: now });
     }
 
     /// The log cannot take an entry: refuses all parts.

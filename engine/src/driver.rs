@@ -222,17 +222,9 @@ impl Driver {
             self.deliver(now, event);
             taken += 1;
         }
-        let receivers = std::mem::take(&mut self.receivers);
-        let messages_max = if self.env.delays_messages() { 0 } else { ITERATION_CALLS_MAX.get() };
-        for receiver in &receivers {
-            for message in receiver.drain(messages_max) {
-                taken += 1;
-                if let Some(event) = self.client.receive(message) {
-                    self.deliver(now, event);
-                }
-            }
+        if !self.env.delays_messages() && !self.receivers.iter().all(ShardQueueReceiver::is_empty) {
+            taken += self.receive_messages(now);
         }
-        self.receivers = receivers;
         self.client.wake_up().poll();
         if let Some(failure) = self.disks.take_remote_failure() {
             self.shard.on_event(now, Event::JobFailed(failure), &mut self.effects);
@@ -261,11 +253,28 @@ impl Driver {
         let activity = &self.client.signals().activity;
         activity.set_writing_wal(self.client.shard(), self.shard.is_writing_wal());
         self.storage.set_reads_give_way(!self.shard.commits_only_share_state());
-        self.publisher
-            .publish(&mut self.shard, &mut |to, notice| self.client.send_notice(to, notice));
+        if self.shard.has_log_changes() {
+            self.publisher
+                .publish(&mut self.shard, &mut |to, notice| self.client.send_notice(to, notice));
+        }
         self.execute_effects();
         let is_full = self.client.flush_queues();
         taken >= ITERATION_CALLS_MAX.get() || is_full
+    }
+
+    /// Processes messages of other shards, and returns their number.
+    fn receive_messages(&mut self, now: Clock) -> usize {
+        let (receivers, mut taken) = (std::mem::take(&mut self.receivers), 0);
+        for receiver in &receivers {
+            for message in receiver.drain(ITERATION_CALLS_MAX.get()) {
+                taken += 1;
+                if let Some(event) = self.client.receive(message) {
+                    self.deliver(now, event);
+                }
+            }
+        }
+        self.receivers = receivers;
+        taken
     }
 
     /// Passes on the turns whose work has ended, and starts the work whose turn has come.

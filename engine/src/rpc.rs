@@ -418,6 +418,7 @@ impl ShardClient {
     }
 
     /// Adds an event to the inbox of this shard.
+    #[inline]
     pub(crate) fn push(&self, event: Event) {
         let mut inbox = self.0.inbox.borrow_mut();
         if matches!(event, Event::Committed(_)) && !inbox.is_empty() {

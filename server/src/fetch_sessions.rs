@@ -340,7 +340,7 @@ impl FetchSessions {
     ) -> Result<FetchContext, ErrorCode> {
         let (id, epoch, is_follower) =
             (request.session_id, request.session_epoch, is_follower(request));
-        let (cache, named) = (self.cache(is_follower), requested_partitions(request, version));
+        let (cache, named) = (self.cache(is_follower), || requested_partitions(request, version));
         let slot = if id == 0 { None } else { self.find(client, id, is_follower) };
         if is_full_fetch(request) {
             if slot.is_some() {
@@ -350,7 +350,7 @@ impl FetchSessions {
                 INITIAL_EPOCH => SessionKind::Full(client.user.clone()),
                 _ => SessionKind::Sessionless,
             };
-            named.for_each(|it| partitions.push(it));
+            named().for_each(|it| partitions.push(it));
             return Ok(FetchContext { kind, version, is_follower, partitions });
         }
         let slot = slot.ok_or(ErrorCode::FetchSessionIdNotFound)?;
@@ -363,7 +363,7 @@ impl FetchSessions {
                 return Ok(is_kept);
             };
             let keys = BTreeSet::from_iter(
-                named.map(|it| (it.topic, it.partition)).chain(changed.iter().map(key_of)),
+                named().map(|it| (it.topic, it.partition)).chain(changed.iter().map(key_of)),
             );
             add_in_order(keys.iter().filter_map(|key| all.get(key)), &mut partitions);
             Ok(is_kept)

@@ -30,17 +30,23 @@ impl FrameBuffers {
         let Some(handles) = all.get_mut((size / SIZE_MIN).ilog2() as usize) else {
             return BytesMut::with_capacity(capacity);
         };
+        if let Some(newest) = handles.back_mut()
+            && newest.try_reclaim(size)
+        {
+            return newest.split_off(0);
+        }
         let free = handles.pop_front_if(|oldest| oldest.try_reclaim(size));
-        let mut handle = free.unwrap_or_else(|| BytesMut::with_capacity(size));
         if handles.len() * size >= KEPT_BYTES_MAX {
             handles.pop_front();
         }
+        let mut handle = free.unwrap_or_else(|| BytesMut::with_capacity(size));
         let buffer = handle.split_off(0);
         handles.push_back(handle);
         buffer
     }
 
     /// Returns a writer for a response that probably copies no more than `bytes`.
+    #[inline]
     pub fn writer(&self, bytes: usize) -> Writer {
         Writer::framed_in(self.take(bytes), self.lists.borrow_mut().pop().unwrap_or_default())
     }

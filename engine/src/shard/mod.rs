@@ -497,6 +497,7 @@ impl Shard {
         self.partitions.keys().copied().collect()
     }
 
+    #[inline]
     fn partition(&self, id: TopicPartition) -> Option<&Partition<PendingAppend>> {
         match self.partitions.get(&id) {
             Some(PartitionState::Open(partition)) => Some(partition),
@@ -504,6 +505,7 @@ impl Shard {
         }
     }
 
+    #[inline]
     fn partition_mut(&mut self, id: TopicPartition) -> Option<&mut Partition<PendingAppend>> {
         match self.partitions.get_mut(&id) {
             Some(PartitionState::Open(partition)) => Some(partition),

@@ -66,26 +66,34 @@ const TIMERS: &[Timer] = &[
 ];
 
 /// When some work is due, if it is scheduled at all.
-#[derive(Debug, Default, Clone, Copy)]
-pub(super) struct Deadline(Option<Nanos>);
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Deadline(Nanos);
+
+impl Default for Deadline {
+    fn default() -> Self {
+        Self(Nanos::NEVER)
+    }
+}
 
 impl Deadline {
     pub fn get(self) -> Nanos {
-        self.0.unwrap_or(Nanos::NEVER)
+        self.0
     }
 
     /// Schedules the work after a delay, unless it is scheduled already.
     pub fn start(&mut self, now: Nanos, delay_ms: u64) {
-        self.0.get_or_insert_with(|| now.plus_ms(delay_ms));
+        if self.0 == Nanos::NEVER {
+            self.0 = now.plus_ms(delay_ms);
+        }
     }
 
     /// Schedules the work for `at` at the latest.
     pub fn advance_to(&mut self, at: Nanos) {
-        self.0 = Some(self.get().min(at));
+        self.0 = self.0.min(at);
     }
 
     pub fn clear(&mut self) {
-        self.0 = None;
+        self.0 = Nanos::NEVER;
     }
 }
 

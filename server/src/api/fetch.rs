@@ -366,6 +366,7 @@ fn refusal(wanted: &FetchPartition, error: ErrorCode) -> FetchResponsePartition 
 }
 
 /// Takes the records out of `part`.
+#[inline]
 fn partition_response(
     wanted: &FetchPartition,
     isolation: Isolation,

@@ -324,6 +324,7 @@ fn forward_or_handle(
 }
 
 /// Once a Produce or Fetch request has started, nothing refers to its frame. The next one can use that memory while it is in the cache.
+#[inline]
 fn detached(mut context: RequestContext) -> RequestContext {
     if let Some(id) = &mut context.header.client_id {
         *id = context.peer.client_id.detached(id);
@@ -345,6 +346,7 @@ fn decode_body<M: Message>(header: &RequestHeader, reader: Reader) -> Result<M, 
     decode_body_into(header, reader, &mut message).map(|()| message)
 }
 
+#[inline]
 fn decode_body_into(
     header: &RequestHeader,
     mut reader: Reader,
@@ -389,6 +391,7 @@ fn encode_response<R: Request>(
     frame.map_or_else(Outcome::Close, Outcome::Response)
 }
 
+#[inline]
 fn encode_frame(
     metrics: &Metrics,
     header: &RequestHeader,

@@ -142,32 +142,28 @@ impl FetchReader<'_> {
         for (at, (PartitionRead { index, item }, source)) in
             self.targets.iter().zip(&*sources).enumerate()
         {
-            let known = match (&source.state, source.expected) {
-                // Earlier partitions have the first claim to the limit.
-                (_, Expected::Memory(_))
-                    if may_read && called.is_empty() && source.owner == self.client.shard() =>
-                {
-                    let item = ReadItem {
-                        bytes_max: item.bytes_max.min(bytes_max.saturating_sub(read_bytes)),
-                        ..*item
-                    };
-                    let part = self.client.read_at_once(&item, read_bytes == 0, isolation);
-                    read_bytes += part.as_ref().map_or(0, |part| part.bytes);
-                    part.map(Ok)
+            // Earlier partitions have the first claim to the limit.
+            let is_next =
+                may_read && called.is_empty() && matches!(source.expected, Expected::Memory(_));
+            if is_next && source.owner == self.client.shard() {
+                let bytes_max = item.bytes_max.min(bytes_max.saturating_sub(read_bytes));
+                let item = ReadItem { bytes_max, ..*item };
+                if let Some(part) = self.client.read_at_once(&item, read_bytes == 0, isolation) {
+                    read_bytes += part.bytes;
+                    results.push((*index, Ok(part)));
+                    continue;
                 }
-                (Some(state), _)
-                    if allowance(at) == Allowance::NONE
-                        && !self.needs_owner(item.partition, state) =>
-                {
-                    state.read_nothing(item, isolation)
-                }
-                _ => None,
-            };
-            if known.is_none() {
-                called.push((source.owner, at));
+            } else if let Some(state) = &source.state
+                && allowance(at) == Allowance::NONE
+                && !self.needs_owner(item.partition, state)
+                && let Some(result) = state.read_nothing(item, isolation)
+            {
+                results.push((*index, result));
+                continue;
             }
-            // The reply replaces the error.
-            results.push((*index, known.unwrap_or(Err(ReadError::NotLeader))));
+            called.push((source.owner, at));
+            // The reply replaces this error.
+            results.push((*index, Err(ReadError::NotLeader)));
         }
         if called.is_empty() {
             return Few::None;

@@ -185,7 +185,9 @@ impl<S: StreamSocket> Connection<S> {
                 let bytes = if is_exempt { 0 } else { frame.len() };
                 self.sender.stop();
                 let need = FrameNeed { bytes, frame_bytes: bytes, received_bytes: bytes, api_key };
-                self.reserve(frame_memory, need).await?;
+                if !is_exempt || frame_memory.bytes() > 0 {
+                    self.reserve(frame_memory, need).await?;
+                }
                 let bytes = frame_memory.transfer(&mut self.request_memory.borrow_mut(), bytes);
                 match self.node.broker() {
                     Some(broker) if is_pipelined => self.pace(broker, bytes),

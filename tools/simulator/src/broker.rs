@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 
 use bytes::Bytes;
+use millrace_base::has_small_limits;
 use millrace_base::limits::WAL_FILE_BYTES;
 use millrace_engine::boot::cluster::ClusterHooks;
 use millrace_engine::boot::{
@@ -72,14 +73,16 @@ pub(super) fn random_memory_bytes(shards: ShardId, rng: &Rng) -> usize {
     if rng.chance_percent(30) { usize::from(shards.max(8)) * (64 << 10) } else { 32 << 20 }
 }
 
-/// So small that its blocks are smaller than segments, and that they are evicted.
-pub(super) const READ_CACHE_BYTES: usize = 120 << 10;
+/// Either so small that its blocks are smaller than segments and are evicted, or large enough to take appends with the small limits.
+pub(super) fn read_cache_bytes(shards: ShardId) -> usize {
+    if has_small_limits() && shards % 2 == 1 { usize::from(shards) << 20 } else { 120 << 10 }
+}
 
 fn settings(setup: BrokerConfig) -> EngineSettings {
     EngineSettings {
         shards: setup.shards,
         memory_bytes: setup.memory_bytes,
-        read_cache_bytes: READ_CACHE_BYTES,
+        read_cache_bytes: read_cache_bytes(setup.shards),
         wal_bytes: setup.wal_bytes,
         shares_wal: setup.shares_wal,
         fsync: setup.fsync,

@@ -193,6 +193,11 @@ impl Reader {
             self.position += 1;
             return Ok(byte.into());
         }
+        self.long_uvarint()
+    }
+
+    #[inline(never)]
+    fn long_uvarint(&mut self) -> Result<u32, DecodeError> {
         u32::try_from(self.unsigned(5)?).map_err(|_too_large| DecodeError::Varint)
     }
 
@@ -214,7 +219,7 @@ impl Reader {
         Ok((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed())
     }
 
-    #[inline(never)]
+    #[inline]
     fn unsigned(&mut self, bytes_max: u32) -> Result<u64, DecodeError> {
         let mut value = 0_u64;
         for i in 0..bytes_max {
@@ -261,6 +266,7 @@ impl Reader {
     ///
     /// # Errors
     /// [`DecodeError`] if the length is malformed or too large.
+    #[inline]
     pub fn string_length(&mut self, flexible: bool) -> Result<Option<usize>, DecodeError> {
         let length = if flexible { self.compact_length()? } else { i32::from(self.i16()?) };
         self.bounded(length, 1)
@@ -270,6 +276,7 @@ impl Reader {
     ///
     /// # Errors
     /// [`DecodeError`] if the length is malformed or too large.
+    #[inline]
     pub fn bytes_length(&mut self, flexible: bool) -> Result<Option<usize>, DecodeError> {
         self.array_length(flexible, 1)
     }
@@ -279,6 +286,7 @@ impl Reader {
     ///
     /// # Errors
     /// [`DecodeError`] if the length is malformed or too large.
+    #[inline]
     pub fn array_length(
         &mut self,
         flexible: bool,
@@ -289,6 +297,7 @@ impl Reader {
     }
 
     /// Reads a compact length, which is the length plus 1, or 0 for null. Null is returned as -1.
+    #[inline]
     fn compact_length(&mut self) -> Result<i32, DecodeError> {
         let plus_one = self.uvarint()?;
         let declared = u64::from(plus_one).saturating_sub(1);
@@ -298,6 +307,7 @@ impl Reader {
         }
     }
 
+    #[inline]
     fn bounded(&self, length: i32, element_min: usize) -> Result<Option<usize>, DecodeError> {
         let left = self.remaining();
         match usize::try_from(length) {
@@ -319,7 +329,18 @@ impl Reader {
         &mut self,
         mut read_field: impl FnMut(u32, &mut Self) -> Result<bool, DecodeError>,
     ) -> Result<(), DecodeError> {
-        let count = self.uvarint()?;
+        match self.uvarint()? {
+            0 => Ok(()),
+            count => self.tagged_fields(count, &mut read_field),
+        }
+    }
+
+    #[inline(never)]
+    fn tagged_fields(
+        &mut self,
+        count: u32,
+        read_field: &mut dyn FnMut(u32, &mut Self) -> Result<bool, DecodeError>,
+    ) -> Result<(), DecodeError> {
         let left = self.remaining();
         if count as usize > left / 2 {
             return Err(DecodeError::Length { declared: u64::from(count), left });
@@ -349,6 +370,7 @@ impl Reader {
     ///
     /// # Errors
     /// As [`Self::tagged`].
+    #[inline]
     pub fn skip_tagged(&mut self) -> Result<(), DecodeError> {
         self.tagged(|_tag, _field| Ok(false))
     }

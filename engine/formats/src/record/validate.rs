@@ -2,9 +2,12 @@
 
 use bytes::Bytes;
 
-use super::batch::{self, BatchHeader, TimestampType};
+use super::batch::{BatchHeader, TimestampType};
 use super::compression::{CompressionType, DecompressError, Decompressor};
-use super::layout::{BATCH_LENGTH, HEADER_BYTES, MAGIC, MAGIC_AT, PREFIX_BYTES, UP_TO_MAGIC_BYTES};
+use super::crc;
+use super::layout::{
+    ATTRIBUTES, BATCH_LENGTH, HEADER_BYTES, MAGIC, MAGIC_AT, PREFIX_BYTES, UP_TO_MAGIC_BYTES,
+};
 use super::record_validator::RecordValidator;
 use super::records::{RecordError, Records};
 use super::stream::{RecordStream, StreamError};
@@ -62,7 +65,7 @@ pub struct ValidatedBatch {
     pub max_timestamp_delta: Option<i32>,
     /// The append time if it replaces the timestamps of the records. The response contains it.
     pub log_append_time: Option<TimestampMs>,
-    /// The arguments for [`batch::stamp_timestamps`], to be called before the batch is appended;
+    /// The arguments for [`super::batch::stamp_timestamps`], to be called before the batch is appended;
     /// `None` if the header is already correct.
     pub restamp: Option<(TimestampType, TimestampMs)>,
 }
@@ -299,10 +302,11 @@ pub(super) fn check_header(
         let max = rules.batch_bytes_max as u64;
         return Err(BatchValidationError::TooLarge { size: size as u64, max });
     }
-    let (head, records) = bytes
-        .split_first_chunk::<HEADER_BYTES>()
+    let covered = bytes
+        .get(ATTRIBUTES..)
+        .filter(|_| bytes.len() >= HEADER_BYTES)
         .ok_or(BatchValidationError::Corrupt(Corruption::Length(header.batch_length)))?;
-    let computed = batch::checksum(head, records);
+    let computed = crc::append(0, covered);
     if computed != header.crc {
         return Err(BatchValidationError::Corrupt(Corruption::Checksum {
             stored: header.crc,

@@ -34,8 +34,6 @@ use crate::wake::Pause;
 
 /// Set in the `user_data` of low-priority operations, above the slot index.
 const LOW_PRIORITY: u64 = 1 << 32;
-/// Completions taken from the completion queue at a time.
-const REAP_BATCH: usize = 256;
 /// Low-priority completions delivered for each visit to the kernel.
 const LOW_PRIORITY_BATCH_MAX: usize = 32;
 /// The same while the kernel has more completions pending, which may be of normal priority.
@@ -63,8 +61,6 @@ struct State {
     slots: Vec<OpSlot>,
     free: Vec<u32>,
     in_flight: usize,
-    /// Reused between calls of [`Ring::reap`].
-    reaped: Vec<(u64, Completion)>,
     /// Completions of low-priority operations that have not been delivered yet, by slot.
     low_priority: VecDeque<(u32, Completion)>,
     /// Receives that start when wake-ups are no longer deferred, with their `user_data` and their `len_max`. One that completed at the
@@ -134,7 +130,6 @@ impl Ring {
                 slots: Vec::new(),
                 free: Vec::new(),
                 in_flight: 0,
-                reaped: Vec::with_capacity(REAP_BATCH),
                 low_priority: VecDeque::new(),
                 held_receives: Vec::new(),
                 sleeps: 0,
@@ -258,6 +253,7 @@ impl Ring {
     /// # Safety
     /// Until the operation has completed, `fd` must stay open, and memory that the operation refers to must
     /// stay valid and must not be used in a conflicting way.
+    #[inline]
     pub(super) unsafe fn submit(
         &self,
         fd: RawFd,
@@ -386,28 +382,13 @@ impl Ring {
     /// Takes all completions from the completion queue and wakes the tasks that wait for them. Those of
     /// low priority are delivered last, and only a few of them.
     pub(super) fn reap(&self) {
-        loop {
-            let mut reaped = {
-                let mut state = self.0.state.borrow_mut();
-                let mut reaped = std::mem::take(&mut state.reaped);
-                state.queues.take_completions(&mut reaped, REAP_BATCH);
-                reaped
-            };
-            let count = reaped.len();
-            for (user_data, completion) in reaped.drain(..) {
-                if user_data == DETACHED {
-                    continue;
-                }
-                let index = slot_index(user_data);
-                if user_data & LOW_PRIORITY == 0 {
-                    self.complete(index, completion);
-                } else {
-                    self.0.state.borrow_mut().low_priority.push_back((index, completion));
-                }
-            }
-            self.0.state.borrow_mut().reaped = reaped;
-            if count < REAP_BATCH {
-                break;
+        let next = || self.0.state.borrow_mut().queues.next_completion();
+        for (user_data, completion) in std::iter::from_fn(next).filter(|(it, _)| *it != DETACHED) {
+            let index = slot_index(user_data);
+            if user_data & LOW_PRIORITY == 0 {
+                self.complete(index, completion);
+            } else {
+                self.0.state.borrow_mut().low_priority.push_back((index, completion));
             }
         }
         if self.has_low_priority_completions() {

@@ -24,8 +24,13 @@ fn schedule(task: Runnable<Executor>) {
     if RUNNING.get() == task.metadata().id() {
         QUEUE.with_borrow_mut(|queue| queue.push_back(task));
     } else {
-        task.metadata().clone().0.push(task);
+        schedule_from_outside(task);
     }
+}
+
+#[cold]
+fn schedule_from_outside(task: Runnable<Executor>) {
+    task.metadata().clone().0.push(task);
 }
 
 impl Executor {

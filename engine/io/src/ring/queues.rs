@@ -126,15 +126,12 @@ impl Queues {
         }
     }
 
-    /// Moves up to `count_max` completions, with their `user_data`, to `batch`.
-    pub(super) fn take_completions(
-        &mut self,
-        batch: &mut Vec<(u64, Completion)>,
-        count_max: usize,
-    ) {
+    /// Takes the oldest completion, with its `user_data`.
+    #[inline]
+    pub(super) fn next_completion(&mut self) -> Option<(u64, Completion)> {
         match self {
-            Self::Uring(uring) => uring.take_completions(batch, count_max),
-            Self::Epoll(epoll) => epoll.take_completions(batch, count_max),
+            Self::Uring(uring) => uring.next_completion(),
+            Self::Epoll(epoll) => epoll.next_completion(),
         }
     }
 

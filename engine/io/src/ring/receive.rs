@@ -120,6 +120,7 @@ impl ReceiveHalf {
         since.is_some()
     }
 
+    #[inline]
     fn start(&self, len_max: u32) -> Op<ReceivePayload> {
         let (len_max, expects_data) = (len_max.min(1 << 30), self.has_more());
         let operation = SocketOperation::ReceiveProvided { len_max, expects_data }.into();

@@ -190,20 +190,13 @@ impl Uring {
         self.uring.submission().taskrun()
     }
 
-    /// Moves up to `count_max` completions, with their `user_data`, from the completion queue to `batch`.
-    pub(super) fn take_completions(
-        &mut self,
-        batch: &mut Vec<(u64, Completion)>,
-        count_max: usize,
-    ) {
-        for entry in self.uring.completion().take(count_max) {
-            let completion = Completion {
-                result: entry.result(),
-                buffer: cqueue::buffer_select(entry.flags()),
-                has_more: cqueue::sock_nonempty(entry.flags()),
-            };
-            batch.push((entry.user_data(), completion));
-        }
+    /// Takes the oldest completion, with its `user_data`.
+    #[inline]
+    pub(super) fn next_completion(&mut self) -> Option<(u64, Completion)> {
+        let entry = self.uring.completion().next()?;
+        let (buffer, has_more) =
+            (cqueue::buffer_select(entry.flags()), cqueue::sock_nonempty(entry.flags()));
+        Some((entry.user_data(), Completion { result: entry.result(), buffer, has_more }))
     }
 }
 

@@ -45,6 +45,9 @@ impl Conversions {
 impl Shard {
     /// Starts conversions as far as memory allows. Refuses the appends that wait if the shard accepts none any more.
     pub(super) fn start_conversions(&mut self, effects: &mut Vec<Effect>) {
+        if self.commits.conversions.waiting.is_empty() {
+            return;
+        }
         if self.is_closing || self.is_offline || self.is_memory_unreclaimable() {
             for conversion in std::mem::take(&mut self.commits.conversions.waiting) {
                 let queue = self.commits.conversions.queues.remove(&conversion.partition);

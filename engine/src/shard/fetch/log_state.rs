@@ -179,6 +179,14 @@ impl Shard {
         }
     }
 
+    /// Whether [`Self::take_log_changes`] has anything.
+    #[inline]
+    pub(crate) fn has_log_changes(&self) -> bool {
+        self.partitions.has_touched()
+            || !self.log_changes.read.is_empty()
+            || !self.log_changes.unconfirmed.is_empty()
+    }
+
     /// Exchanges the changes since the last call for empty lists.
     pub fn take_log_changes(&mut self, empty: &mut LogChanges) {
         std::mem::swap(&mut self.log_changes, empty);

@@ -48,6 +48,10 @@ impl<T> PartitionTable<T> {
         self.iter_mut().map(|(_, state)| state)
     }
 
+    pub fn has_touched(&self) -> bool {
+        !self.touched.is_empty()
+    }
+
     /// Exchanges the partitions that may have changed for an empty list. One may occur several times.
     pub fn take_touched(&mut self, empty: &mut Vec<TopicPartition>) {
         std::mem::swap(&mut self.touched, empty);

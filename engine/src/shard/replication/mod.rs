@@ -430,7 +430,8 @@ impl Shard {
 
     /// Applies fetched records that waited for memory.
     pub(super) fn retry_deferred_replications(&mut self, now: Clock, effects: &mut Vec<Effect>) {
-        while !self.must_wait_for_memory()
+        while !self.replication.deferred.is_empty()
+            && !self.must_wait_for_memory()
             && let Some(queued) = self.replication.deferred.pop_front()
         {
             let place = queued.place;

@@ -12,7 +12,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use millrace_base::limits::BLOCK_BYTES;
+use millrace_base::limits::{BLOCK_BYTES, CACHED_WRITE_BYTES};
 use millrace_formats::types::{Nanos, Offset};
 use millrace_io::Env;
 use millrace_io::EnvFile;
@@ -21,8 +21,8 @@ use millrace_io::memory::lending::{Allowance, Lender};
 use written::WrittenBlocks;
 
 use crate::storage::limits::{
-    READ_AHEAD_BYTES, READ_CACHE_BLOCK_BYTES_MAX, READ_CACHE_HOLD_MS, READ_CACHE_KEEP_MS_MIN,
-    READ_CACHE_OVERLAP_DIVISOR, READ_CACHE_PREFAULT_BLOCKS, READ_CACHE_WRITTEN_DIVISOR,
+    READ_AHEAD_BYTES, READ_CACHE_HOLD_MS, READ_CACHE_KEEP_MS_MIN, READ_CACHE_OVERLAP_DIVISOR,
+    READ_CACHE_PREFAULT_BLOCKS, READ_CACHE_WRITTEN_DIVISOR,
 };
 use crate::storage::lru_cache::LruCache;
 use crate::storage::read::read_queue::ReadQueue;
@@ -96,7 +96,7 @@ impl ReadCache {
         waiting_bytes_max: usize,
     ) -> Rc<Self> {
         let block_bytes = (bytes_max / READ_CACHE_PREFAULT_BLOCKS).max(BLOCK_BYTES);
-        let block_bytes = READ_CACHE_BLOCK_BYTES_MAX.min(1 << block_bytes.ilog2());
+        let block_bytes = (CACHED_WRITE_BYTES.get() as usize).min(1 << block_bytes.ilog2());
         Rc::new(Self {
             read_queue,
             block_bytes,
@@ -283,8 +283,11 @@ impl ReadCache {
 
     /// Gives up one block. Returns false if all are needed.
     fn shrink(&self, pool: &mut DiscardablePool) -> bool {
-        let release =
-            || self.evict_oldest().is_some() || self.prefaulted.borrow_mut().pop().is_some();
+        let release = || {
+            self.evict_oldest().is_some()
+                || self.prefaulted.borrow_mut().pop().is_some()
+                || self.env.pool().cache_blocks().pop().is_some()
+        };
         pool.shrink() || (release() && pool.shrink())
     }
 
@@ -383,7 +386,14 @@ mod tests {
             let position = (index * self.cache.block_bytes) as u64;
             let (dir, slices) =
                 (Path::new("/d").into(), vec![vec![7; self.cache.block_bytes].into()]);
-            let range = WrittenRange { dir, segment: SEGMENT.1, position, slices, has_readers };
+            let range = WrittenRange {
+                dir,
+                segment: SEGMENT.1,
+                position,
+                slices,
+                block: None,
+                has_readers,
+            };
             self.cache.add_written(SEGMENT.0, range);
             self.pause(READ_CACHE_LOSS_PAUSE_MS / 2).await;
             self.cache.entries.borrow_mut().get(&(SEGMENT, position))

@@ -68,7 +68,9 @@ fn through_oracle(api: ApiKey, is_request: bool, version: i16, bytes: &Bytes) ->
 }
 
 fn compare<M: Message>(api: ApiKey, is_request: bool, lacking: &mut BTreeSet<(ApiKey, i16)>) {
-    for version in M::VERSIONS {
+    // The fields of the previous message, also of a newer version, must not survive.
+    let mut reused = M::default();
+    for version in M::VERSIONS.rev() {
         for seed in 0..SAMPLES {
             let message = M::sample_of(version, &mut Sampler::new(seed));
             let bytes = message.to_bytes(version).expect("a sample can be written");
@@ -77,6 +79,8 @@ fn compare<M: Message>(api: ApiKey, is_request: bool, lacking: &mut BTreeSet<(Ap
                 bytes.clone()
             });
             assert_eq!(theirs, bytes, "{} {version} {message:?}", M::NAME);
+            reused.decode_into(version, &mut Reader::new(bytes)).expect("a sample can be read");
+            assert_eq!(reused, message, "{} {version}", M::NAME);
             assert_eq!(
                 M::from_bytes(version, theirs).as_ref(),
                 Ok(&message),

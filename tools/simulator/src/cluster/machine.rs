@@ -535,7 +535,7 @@ fn shrink_settings(settings: EngineSettings, machine: &Machine, rng: &Rng) -> En
     }
     EngineSettings {
         memory_bytes: random_memory_bytes(settings.shards, rng),
-        read_cache_bytes: crate::broker::READ_CACHE_BYTES,
+        read_cache_bytes: crate::broker::read_cache_bytes(settings.shards),
         wal_bytes: rng.between(2, 5) * WAL_FILE_BYTES.get(),
         metadata_snapshots: small_snapshots(rng),
         broker_config: Arc::new(broker_config),

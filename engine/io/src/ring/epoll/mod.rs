@@ -28,6 +28,7 @@ pub(super) struct Epoll {
     /// Declared after the threads, so that they have ended when it is dropped.
     held_files: Vec<Arc<OwnedFd>>,
     enters: u64,
+    has_skipped_wait: bool,
 }
 
 impl Epoll {
@@ -38,6 +39,7 @@ impl Epoll {
             completions: Completions::new(),
             held_files: Vec::new(),
             enters: 0,
+            has_skipped_wait: false,
         })
     }
 
@@ -75,8 +77,14 @@ impl Epoll {
     }
 
     pub(super) fn enter(&mut self, wait: WaitMode, buffers: &BufferRing) -> io::Result<()> {
-        self.enters += 1;
         self.sockets.transfer(buffers, &mut self.completions);
+        // After sends, an idle shard is back in a moment, and can sleep then. Never skipping twice keeps other sockets from starving.
+        self.has_skipped_wait =
+            !self.has_skipped_wait && wait != WaitMode::NoWait && !self.completions.is_empty();
+        if self.has_skipped_wait {
+            return Ok(());
+        }
+        self.enters += 1;
         let may_sleep = wait != WaitMode::NoWait
             && self.completions.is_empty()
             && self.file_threads.prepare_to_sleep();
@@ -96,12 +104,9 @@ impl Epoll {
         self.enters
     }
 
-    pub(super) fn take_completions(
-        &mut self,
-        batch: &mut Vec<(u64, Completion)>,
-        count_max: usize,
-    ) {
-        batch.extend(self.completions.drain(..count_max.min(self.completions.len())));
+    #[inline]
+    pub(super) fn next_completion(&mut self) -> Option<(u64, Completion)> {
+        self.completions.pop_front()
     }
 
     /// If the process is killed, its descriptors stay open until the last file thread has returned from its system call.

@@ -336,8 +336,8 @@ pub const REPLICATION_SAMPLE_MS_MAX: u64 = 10_000;
 /// Time between two replicated appends whose stages a shard measures. Milliseconds.
 pub const REPLICATION_SAMPLE_INTERVAL_MS: u64 = 10;
 
-/// Records are offered to the read cache in aligned ranges of their segment of this size, a huge page. Its blocks have that size too,
-/// unless it is very small. Bytes.
+/// Records are offered to the read cache in aligned ranges of their segment that have a multiple of this size, a huge page.
+/// Its blocks have that size too, unless it is very small. Bytes.
 pub const CACHED_WRITE_BYTES: Limit<u64> = Limit::new(2 * 1024 * 1024, 16 * 1024);
 
 /// A partition that has not been read for this many milliseconds keeps only [`TAIL_CACHE_BYTES`] in memory. This is longer than

@@ -21,7 +21,6 @@ use std::ptr::NonNull;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use discardable::{DiscardableBlock, Lease};
 use millrace_base::limits::{BLOCK_BYTES, NON_TEMPORAL_BYTES_MIN};
 pub(crate) use pool::numa_node;
 pub use pool::{Pool, set_allocator_trim};
@@ -43,8 +42,6 @@ struct Block {
     memory: NonNull<u8>,
     len: usize,
     pool: Arc<Pool>,
-    /// Set if the memory belongs to the read cache. The pool only counts it then.
-    lease: Option<Arc<Lease>>,
 }
 
 // SAFETY: a block is plain memory. `Buffer` and `Chunk` give mutable access to one owner only.
@@ -106,10 +103,7 @@ impl Block {
 
 impl Drop for Block {
     fn drop(&mut self) {
-        match self.lease {
-            None => self.pool.free(self.memory, self.len),
-            Some(_) => self.pool.forget_cache_block(self.len),
-        }
+        self.pool.free(self.memory, self.len);
     }
 }
 
@@ -190,38 +184,9 @@ impl fmt::Debug for Buffer {
 pub struct Chunk {
     block: Arc<Block>,
     len: usize,
-    is_cached: bool,
-}
-
-impl Drop for Chunk {
-    fn drop(&mut self) {
-        if self.block.lease.is_some() {
-            self.block.pool.note_orphaned(self.block.len);
-        }
-    }
 }
 
 impl Chunk {
-    fn new(block: Block) -> Self {
-        Self { block: Arc::new(block), len: 0, is_cached: false }
-    }
-
-    /// The size of its memory. Bytes.
-    #[must_use]
-    pub fn capacity(&self) -> usize {
-        self.block.len
-    }
-
-    /// Returns a full chunk from [`Pool::chunk_in`] as a block of the read cache, once. The kernel cannot take it before the chunk and
-    /// its slices are gone.
-    pub fn share_with_cache(&mut self) -> Option<DiscardableBlock> {
-        let lease =
-            self.block.lease.as_ref().filter(|_| self.remaining_bytes() == 0 && !self.is_cached)?;
-        self.is_cached = true;
-        // SAFETY: a full chunk is not written any more, and `is_cached` prevents another call.
-        Some(unsafe { lease.finish() })
-    }
-
     /// Bytes written.
     #[must_use]
     pub fn len(&self) -> usize {

@@ -211,13 +211,14 @@ impl OpenSegment {
         self.unwritten_bytes() + self.written % CACHED_WRITE_BYTES.get()
     }
 
-    /// The positions of the ranges for the read cache that the last `gained` bytes of the file have completed, as far as they are in
-    /// memory.
-    pub fn newly_cacheable(&self, gained: u64) -> impl Iterator<Item = u64> + use<> {
+    /// The ranges for the read cache that the last `gained` bytes of the file have completed, as far as they are in memory, and their
+    /// position.
+    #[must_use]
+    pub fn newly_cacheable(&self, gained: u64) -> Option<(u64, Vec<bytes::Bytes>)> {
         let range_of = |position: u64| position - position % CACHED_WRITE_BYTES.get();
         let in_memory = self.tail.memory_start().next_multiple_of(CACHED_WRITE_BYTES.get());
         let (from, to) = (range_of(self.written - gained).max(in_memory), range_of(self.written));
-        (from..to).step_by(CACHED_WRITE_BYTES.get() as usize)
+        (from < to).then(|| (from, self.tail.slices(from, to)))
     }
 
     /// Notes a batch that was just appended to the tail.

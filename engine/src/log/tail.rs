@@ -9,13 +9,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_base::Few;
-use millrace_base::limits::{
-    CACHED_WRITE_BYTES, CHUNK_BYTES, COPIED_SLICE_DIVISOR, REUSED_CHECKSUM_BYTES_MIN,
-};
+use millrace_base::limits::{CHUNK_BYTES, COPIED_SLICE_DIVISOR, REUSED_CHECKSUM_BYTES_MIN};
 use millrace_formats::record::crc;
 use millrace_formats::record::layout::{ATTRIBUTES, CRC, MAGIC, MAGIC_AT};
 use millrace_formats::types::{Offset, TimestampMs};
-use millrace_io::memory::discardable::{DiscardableBlock, EmptyBlock};
 use millrace_io::memory::{AlignedSlice, Chunk, Pool, SharedSlice, align_down};
 
 /// Position of a batch of the tail.
@@ -32,12 +29,10 @@ pub struct BatchPosition {
 /// The newest bytes of one segment, in memory.
 #[derive(Debug)]
 pub struct Tail {
-    /// Each with the position of its first byte, a multiple of the block size. They have [`CHUNK_BYTES`], or are blocks of the read
-    /// cache. A single one may be smaller, so that many partitions with few records fit into memory.
-    chunks: VecDeque<(u64, Chunk)>,
-    memory_bytes: usize,
-    /// The memory for the bytes from the next multiple of [`CACHED_WRITE_BYTES`] on.
-    next_block: Option<Box<EmptyBlock>>,
+    /// Each has [`CHUNK_BYTES`], but a single one may be smaller, so that many partitions with few records fit into memory.
+    chunks: VecDeque<Chunk>,
+    /// Position of the first chunk's first byte, a multiple of the block size.
+    chunks_start: u64,
     /// Position after the last byte.
     end: u64,
     /// Earlier bytes were read from the disk, and may be corrupt.
@@ -63,8 +58,7 @@ impl Tail {
         );
         Self {
             chunks: VecDeque::new(),
-            memory_bytes: 0,
-            next_block: None,
+            chunks_start: align_down(end),
             end,
             first_appended: end,
             batches: VecDeque::new(),
@@ -81,38 +75,14 @@ impl Tail {
     /// Memory held, in bytes.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
-        self.memory_bytes
-    }
-
-    /// Position of the first chunk's first byte.
-    fn chunks_start(&self) -> u64 {
-        self.chunks.front().map_or(align_down(self.end), |(start, _)| *start)
-    }
-
-    /// Whether an append of `bytes` begins a block of the read cache, and the tail was busy enough to keep all of the previous one.
-    #[must_use]
-    pub fn wants_block(&self, bytes: usize) -> bool {
-        let next = self.end.next_multiple_of(CACHED_WRITE_BYTES.get());
-        next < self.end + bytes as u64
-            && self.memory_start() + CACHED_WRITE_BYTES.get() <= next
-            && self.next_block.is_none()
-    }
-
-    /// Lets the tail continue in a block of the read cache, which then needs no copy. It must have [`CACHED_WRITE_BYTES`].
-    pub fn continue_in(&mut self, block: EmptyBlock) {
-        self.next_block = Some(Box::new(block));
-    }
-
-    /// Returns the block of the read cache that begins at `position`, if the tail has filled one there.
-    pub fn share_with_cache(&mut self, position: u64) -> Option<DiscardableBlock> {
-        let at = self.chunks.binary_search_by_key(&position, |(start, _)| *start).ok()?;
-        self.chunks[at].1.share_with_cache()
+        let last = self.chunks.back().map_or(0, |last| last.len() + last.remaining_bytes());
+        self.chunks.len().saturating_sub(1) * CHUNK_BYTES.get() + last
     }
 
     /// Position of the first appended byte in memory, which may be within a batch.
     #[must_use]
     pub fn memory_start(&self) -> u64 {
-        self.chunks_start().max(self.first_appended)
+        self.chunks_start.max(self.first_appended)
     }
 
     /// The first batch that can be read from memory.
@@ -132,7 +102,7 @@ impl Tail {
         assert_eq!(batch.position, self.end, "batches follow each other without gaps");
         let bytes: usize = pieces.iter().map(|piece| piece.len()).sum();
         match self.chunks.back_mut() {
-            Some((_, last)) if bytes <= last.remaining_bytes() && self.next_block.is_none() => {
+            Some(last) if bytes <= last.remaining_bytes() => {
                 pieces.iter().for_each(|piece| self.end += last.append(piece) as u64);
             }
             _ => self.append_with_new_chunks(pool, pieces, bytes),
@@ -141,32 +111,28 @@ impl Tail {
     }
 
     fn append_with_new_chunks(&mut self, pool: &Arc<Pool>, pieces: &[&[u8]], bytes: usize) {
-        if self.memory_bytes < CHUNK_BYTES.get() {
-            let (start, small, partial) = (
-                self.chunks_start(),
-                self.chunks.pop_back(),
-                std::mem::take(&mut self.partial_block),
-            );
-            let known = small.as_ref().map_or(&*partial, |(_, small)| small.as_slice());
-            let mut larger = pool.chunk_for(known.len() + bytes);
-            larger.append(known);
-            self.memory_bytes = larger.capacity();
-            self.chunks.push_back((start, larger));
+        if self.chunks.is_empty() {
+            let mut chunk = pool.chunk_for(self.partial_block.len() + bytes);
+            chunk.append(&self.partial_block);
+            self.partial_block = Bytes::new();
+            self.chunks_start = align_down(self.end);
+            self.chunks.push_back(chunk);
+        } else if self.memory_bytes() < CHUNK_BYTES.get()
+            && let Some(small) = self.chunks.back_mut()
+        {
+            let mut larger = pool.chunk_for(small.len() + bytes);
+            larger.append(small.as_slice());
+            *small = larger;
         }
-        for mut rest in pieces.iter().copied() {
+        for piece in pieces {
+            let mut rest: &[u8] = piece;
             while !rest.is_empty() {
-                let to_block = CACHED_WRITE_BYTES.get() - self.end % CACHED_WRITE_BYTES.get();
-                let block = self.next_block.take_if(|_| to_block == CACHED_WRITE_BYTES.get());
-                if block.is_some()
-                    || self.chunks.back().is_none_or(|(_, last)| last.remaining_bytes() == 0)
-                {
-                    let chunk = block.map_or_else(|| pool.chunk(), |block| pool.chunk_in(*block));
-                    self.memory_bytes += chunk.capacity();
-                    self.chunks.push_back((self.end, chunk));
+                if self.chunks.back().is_none_or(|chunk| chunk.remaining_bytes() == 0) {
+                    self.chunks.push_back(pool.chunk());
                 }
-                let (_, last) = self.chunks.back_mut().expect("the last chunk has space left");
-                let count = last.append(&rest[..rest.len().min(index(to_block))]);
-                rest = &rest[count..];
+                let chunk = self.chunks.back_mut().expect("the last chunk has space left");
+                let count = chunk.append(rest);
+                rest = rest.get(count..).unwrap_or_default();
                 self.end += count as u64;
             }
         }
@@ -295,20 +261,16 @@ impl Tail {
 
     fn chunk_ranges(
         &self,
-        mut from: u64,
+        from: u64,
         to: u64,
     ) -> impl Iterator<Item = (&Chunk, std::ops::Range<usize>)> {
         assert!(from <= to);
         assert!(to <= self.end);
-        let mut at = match self.chunks.back() {
-            Some((start, _)) if *start <= from => self.chunks.len() - 1,
-            _ => self.chunks.partition_point(|(start, _)| *start <= from).saturating_sub(1),
-        };
-        std::iter::from_fn(move || {
-            let (start, chunk) = (from < to).then(|| &self.chunks[at])?;
-            let begin = from.checked_sub(*start).expect("the range is in memory");
-            (from, at) = (to.min(start + chunk.len() as u64), at + 1);
-            Some((chunk, index(begin)..index(from - start)))
+        assert!(from == to || from >= self.chunks_start, "the range is in memory");
+        let (size, len) = (CHUNK_BYTES.get(), index(to - from));
+        let from = if len == 0 { 0 } else { index(from - self.chunks_start) };
+        (from / size..(from + len).div_ceil(size)).map(move |i| {
+            (&self.chunks[i], from.saturating_sub(i * size)..size.min(from + len - i * size))
         })
     }
 
@@ -319,13 +281,19 @@ impl Tail {
     /// If the range is not in memory.
     #[must_use]
     pub fn aligned_slices(&self, from: u64, to: u64) -> (u64, Vec<AlignedSlice>) {
+        assert!(to <= self.end);
+        assert!(from >= self.chunks_start, "the range is in memory");
+        let chunks_start = self.chunks_start;
+        let first = index((from - chunks_start) / CHUNK_BYTES.get() as u64);
         let mut pieces = Vec::new();
-        for (chunk, range) in self.chunk_ranges(align_down(from), to) {
-            // Writes are divided between slices.
-            for start in range.clone().step_by(CHUNK_BYTES.get()) {
-                pieces
-                    .extend(chunk.aligned_slices(start..range.end.min(start + CHUNK_BYTES.get())));
+        for (i, chunk) in self.chunks.iter().enumerate().skip(first) {
+            let start = chunks_start + (i * CHUNK_BYTES.get()) as u64;
+            if start >= to {
+                break;
             }
+            let begin = index(from.max(start) - start);
+            let end = index(to.min(start + CHUNK_BYTES.get() as u64) - start);
+            pieces.extend(chunk.aligned_slices(begin..end));
         }
         (align_down(from), pieces)
     }
@@ -334,11 +302,12 @@ impl Tail {
     /// number of bytes released.
     pub fn release_before(&mut self, position: u64) -> usize {
         let mut released = 0;
-        while self.chunks.get(1).is_some_and(|(next, _)| *next <= position) {
-            released += self.chunks.pop_front().map_or(0, |(_, chunk)| chunk.capacity());
+        while self.chunks.len() > 1 && self.chunks_start + CHUNK_BYTES.get() as u64 <= position {
+            self.chunks.pop_front();
+            self.chunks_start += CHUNK_BYTES.get() as u64;
+            released += CHUNK_BYTES.get();
         }
-        self.memory_bytes -= released;
-        while self.batches.front().is_some_and(|batch| batch.position < self.chunks_start()) {
+        while self.batches.front().is_some_and(|batch| batch.position < self.chunks_start) {
             self.batches.pop_front();
         }
         released
@@ -352,7 +321,7 @@ impl Tail {
             self.copy_to(align_down(self.end), self.end, &mut partial_block);
             self.partial_block = Bytes::from(partial_block);
             self.chunks.clear();
-            (self.memory_bytes, self.next_block) = (0, None);
+            self.chunks_start = align_down(self.end);
             self.batches = VecDeque::new();
         }
         released
@@ -373,7 +342,6 @@ fn index(position: u64) -> usize {
 mod tests {
     use millrace_base::limits::BLOCK_BYTES;
     use millrace_formats::record::layout::HEADER_BYTES;
-    use millrace_io::memory::discardable::DiscardablePool;
 
     use super::*;
 
@@ -465,51 +433,6 @@ mod tests {
                 assert_eq!(tail.append_checksum(77, from, to), read, "{from} {to}");
             }
         }
-    }
-
-    #[test]
-    fn cache_gets_the_memory_that_the_tail_has_filled() {
-        const BLOCK: u64 = CACHED_WRITE_BYTES.usual;
-        let (pool, mut cache) =
-            (Pool::new(1 << 24), DiscardablePool::new(BLOCK as usize, 2, false));
-        // Its chunks do not end with blocks.
-        let mut tail = Tail::new(4196, Bytes::from(bytes_at(4096, 100)));
-        for size in [61, 300_000, 4096, 70_001].into_iter().cycle().take(120) {
-            if tail.wants_block(size)
-                && let Some(block) = cache.take().unwrap()
-            {
-                tail.continue_in(block);
-            }
-            tail.append(&pool, batch_at(0, tail.end()), &[&bytes_at(tail.end(), size)]);
-            assert!(tail.share_with_cache(tail.end() / BLOCK * BLOCK).is_none());
-        }
-        let all = bytes_at(4096, tail.end() as usize - 4096);
-        let written = tail.aligned_slices(4196, tail.end()).1;
-        assert!(written.iter().all(|slice| slice.len() <= CHUNK_BYTES.get()));
-        assert!(
-            written
-                .into_iter()
-                .map(|slice| slice.to_vec())
-                .collect::<Vec<_>>()
-                .concat()
-                .starts_with(&all)
-        );
-        assert_eq!(tail.memory_bytes(), pool.used_bytes());
-
-        let [None, Some(mut block), None, Some(_), None] =
-            [1, 2, 2, 3, 4].map(|it| tail.share_with_cache(it * BLOCK))
-        else {
-            panic!("the tail has used other blocks");
-        };
-        let response = tail.slices_for_reader(2 * BLOCK, 2 * BLOCK + 10_000);
-        assert_eq!(block.get(0..1).unwrap().as_ptr(), response[0].as_ptr());
-        tail.release_all();
-        assert_eq!((pool.orphaned_bytes(), block.is_leased()), (BLOCK as usize, true));
-        drop(response);
-        assert_eq!((pool.orphaned_bytes(), pool.used_bytes(), block.is_leased()), (0, 0, false));
-        assert!(block.get(0..BLOCK as usize).unwrap() == bytes_at(2 * BLOCK, BLOCK as usize));
-        block.discard(0);
-        assert!(block.get(0..1).is_none());
     }
 
     #[test]

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use millrace_base::inject_fault;
 use millrace_base::limits::{
-    ABORTED_TRANSACTIONS_MAX, BATCH_BYTES_MAX, CACHED_WRITE_BYTES, DECOMPRESSED_BYTES_MAX,
-    INDEX_INTERVAL_BYTES_MIN,
+    ABORTED_TRANSACTIONS_MAX, BATCH_BYTES_MAX, DECOMPRESSED_BYTES_MAX, INDEX_INTERVAL_BYTES_MIN,
 };
 use millrace_formats::record::batch::{BatchHeader, stamp_leader, stamp_timestamps};
 use millrace_formats::record::compression::CompressionType;
@@ -162,20 +161,6 @@ impl<W> Partition<W> {
         }
         let base_offset = self.append_batch(pool, now, &mut header, &mut head, body);
         Ok(Admitted { base_offset, end: self.offsets.log_end(), log_append_time_ms })
-    }
-
-    /// Before an append of `bytes`, lets a busy partition with readers continue in a block of the read cache.
-    #[inline]
-    pub(crate) fn prefer_cache_block(&mut self, pool: &Pool, now: Clock, bytes: usize) {
-        let tail = &self.active().tail;
-        if tail.wants_block(bytes)
-            && self.has_readers(now.monotonic)
-            && (tail.end() + bytes as u64 + CACHED_WRITE_BYTES.get()).cast_signed()
-                <= i64::from(self.config.segment_bytes_max())
-            && let Some(block) = pool.cache_blocks().pop()
-        {
-            self.active_mut().tail.continue_in(block);
-        }
     }
 
     /// Appends a batch that a coordinator or the controller built.

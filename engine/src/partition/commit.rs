@@ -243,13 +243,9 @@ impl<W> Partition<W> {
         writes
     }
 
-    pub(crate) fn open_segment_mut(&mut self, base_offset: Offset) -> Option<&mut OpenSegment> {
-        self.open.iter_mut().find(|open| open.base_offset == base_offset)
-    }
-
     /// A write to a segment file failed because the disk is full. Its bytes are still only in memory.
     pub fn write_failed(&mut self, segment: Offset) {
-        if let Some(open) = self.open_segment_mut(segment) {
+        if let Some(open) = self.open.iter_mut().find(|open| open.base_offset == segment) {
             open.is_writing = false;
             open.allocated_bytes = open.written;
         }
@@ -259,7 +255,7 @@ impl<W> Partition<W> {
     /// A write to a segment file is durable. Returns how many bytes the file has gained.
     pub fn write_completed(&mut self, segment: Offset, end: u64, end_offset: Offset) -> u64 {
         self.is_committing = false;
-        let open = self.open_segment_mut(segment);
+        let open = self.open.iter_mut().find(|open| open.base_offset == segment);
         open.map_or(0, |open| {
             let before = open.written;
             open.is_writing = false;

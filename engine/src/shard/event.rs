@@ -14,7 +14,6 @@ use millrace_formats::types::{
     LeaderEpoch, Nanos, Offset, ProducerId, ShardId, TimestampMs, TopicPartition,
 };
 use millrace_io::memory::AlignedSlice;
-use millrace_io::memory::discardable::DiscardableBlock;
 use millrace_metadata::MetadataImage;
 use millrace_metadata::cleaner_settings::CleanerLimits;
 use millrace_metadata::delta::MetadataUpdate;
@@ -241,8 +240,6 @@ pub struct WrittenRange {
     pub position: u64,
     /// The bytes, in order.
     pub slices: Vec<Bytes>,
-    /// The same bytes, if they already are a block of the cache.
-    pub block: Option<DiscardableBlock>,
     /// Whether the partition has been read recently.
     pub has_readers: bool,
 }

@@ -35,8 +35,6 @@ pub const READ_AHEAD_WASTE_DIVISOR: usize = 16;
 pub const READ_CACHE_OVERLAP_DIVISOR: u64 = 8;
 /// How long a block of the read cache waits for its next reader before it is offered to the kernel again, in milliseconds.
 pub const READ_CACHE_HOLD_MS: u64 = 250;
-/// How many blocks the read cache of a shard prepares for tails. Partitions that grow at the same rate want theirs at once.
-pub const READ_CACHE_TAIL_BLOCKS_MAX: usize = 64;
 /// Blocks of the read cache whose page faults the background thread takes at a time.
 pub const READ_CACHE_PREFAULT_BLOCKS: usize = 8;
 /// Time after its last use during which a block of the read cache is not evicted, in milliseconds.

@@ -6,10 +6,8 @@
 //! See `docs/internals/decisions/0031-read-cache.md`.
 
 use std::ffi::c_void;
-use std::fmt;
 use std::io;
 use std::ops::Range;
-use std::ptr::NonNull;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -127,30 +125,9 @@ impl Drop for Frame {
 }
 
 /// While it exists, pages of the frame that have been written to or claimed keep their content.
-pub(super) struct Lease(Arc<Frame>);
+struct Lease(Arc<Frame>);
 
 impl Lease {
-    /// Returns the frame's content as a block, which stays claimed while this lease lasts.
-    ///
-    /// # Safety
-    /// The lease must be that of a [`WritableBlock`] that will not be written any more, and this may be called only once for it.
-    pub(super) unsafe fn finish(self: &Arc<Self>) -> DiscardableBlock {
-        // SAFETY: every page was written to before the lease began, and none changes as the caller guarantees.
-        let content = unsafe { std::slice::from_raw_parts(self.0.address(0), self.0.len) };
-        let witness = |page: &[u8]| {
-            let at = page.iter().position(|byte| *byte != 0);
-            at.and_then(|at| u16::try_from(at).ok()).unwrap_or(NO_WITNESS)
-        };
-        let witnesses: Box<[u16]> = content.chunks(PAGE_BYTES).map(witness).collect();
-        let claimed = vec![true; witnesses.len()].into();
-        DiscardableBlock {
-            frame: Arc::clone(&self.0),
-            witnesses,
-            lease: Arc::downgrade(self),
-            claimed,
-        }
-    }
-
     /// Returns `None` while another thread is ending the previous lease.
     fn begin(frame: &Arc<Frame>) -> Option<Self> {
         (!frame.is_leased.swap(true, Ordering::Acquire)).then(|| Self(Arc::clone(frame)))
@@ -238,18 +215,6 @@ impl DiscardablePool {
     }
 }
 
-impl fmt::Debug for EmptyBlock {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("EmptyBlock").finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for DiscardableBlock {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("DiscardableBlock").finish_non_exhaustive()
-    }
-}
-
 /// A block without content.
 pub struct EmptyBlock(Frame);
 
@@ -310,19 +275,14 @@ unsafe impl ReadTarget for WritableBlock {
 impl WritableBlock {
     /// Allows the kernel to discard the content.
     #[must_use]
-    pub fn finish(self) -> DiscardableBlock {
-        // SAFETY: `self` was the only way to the lease.
-        unsafe { Arc::new(self.0).finish() }
-    }
-
-    /// Returns the address and the length of the memory, and the lease that keeps it.
-    pub(super) fn into_parts(self) -> (NonNull<u8>, usize, Arc<Lease>) {
-        let frame = &self.0.0;
-        (
-            NonNull::new(frame.address(0)).expect("a mapping is not at 0"),
-            frame.len,
-            Arc::new(self.0),
-        )
+    pub fn finish(mut self) -> DiscardableBlock {
+        let witness = |page: &[u8]| {
+            let at = page.iter().position(|byte| *byte != 0);
+            at.and_then(|at| u16::try_from(at).ok()).unwrap_or(NO_WITNESS)
+        };
+        let witnesses: Box<[u16]> = self.bytes().chunks(PAGE_BYTES).map(witness).collect();
+        let claimed = vec![false; witnesses.len()].into();
+        DiscardableBlock { frame: Arc::clone(&self.0.0), witnesses, lease: Weak::new(), claimed }
     }
 }
 

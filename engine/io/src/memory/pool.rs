@@ -5,10 +5,9 @@ use std::ptr::NonNull;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
-use crossbeam_queue::{ArrayQueue, SegQueue};
+use crossbeam_queue::ArrayQueue;
 use millrace_base::limits::{BLOCK_BYTES, CHUNK_BYTES, PREFAULT_TAIL_BYTES_MIN};
 
-use super::discardable::EmptyBlock;
 use super::{Block, Buffer, Chunk, huge_pages};
 
 /// Size classes are powers of two from one block to 4 MiB.
@@ -37,8 +36,6 @@ pub struct Pool {
     bytes_max: AtomicUsize,
     free_bytes: AtomicUsize,
     used_bytes: AtomicUsize,
-    orphaned_bytes: AtomicUsize,
-    cache_blocks: SegQueue<EmptyBlock>,
     neighbours: OnceLock<Box<[Weak<Pool>]>>,
 }
 
@@ -56,8 +53,6 @@ impl Pool {
             bytes_max: AtomicUsize::new(bytes_max),
             free_bytes: AtomicUsize::new(0),
             used_bytes: AtomicUsize::new(0),
-            orphaned_bytes: AtomicUsize::new(0),
-            cache_blocks: SegQueue::new(),
             neighbours: OnceLock::new(),
         })
     }
@@ -124,43 +119,14 @@ impl Pool {
     /// An empty chunk of [`CHUNK_BYTES`].
     #[must_use]
     pub fn chunk(self: &Arc<Self>) -> Chunk {
-        Chunk::new(self.allocate(CHUNK_BYTES.get()))
+        Chunk { block: Arc::new(self.allocate(CHUNK_BYTES.get())), len: 0 }
     }
 
     /// An empty chunk with space for `bytes`, or a whole one if that is more than a quarter of [`CHUNK_BYTES`].
     #[must_use]
     pub fn chunk_for(self: &Arc<Self>, bytes: usize) -> Chunk {
         let capacity = if bytes > CHUNK_BYTES.get() / 4 { CHUNK_BYTES.get() } else { bytes };
-        Chunk::new(self.allocate(capacity))
-    }
-
-    /// The blocks that the read cache has prepared for tails. They remain discardable, so they do not count as memory of the pool.
-    pub const fn cache_blocks(&self) -> &SegQueue<EmptyBlock> {
-        &self.cache_blocks
-    }
-
-    /// An empty chunk in a block of the read cache. It counts as memory in use until its last slice is gone.
-    #[must_use]
-    pub fn chunk_in(self: &Arc<Self>, block: EmptyBlock) -> Chunk {
-        let (memory, len, lease) = block.into_writable().into_parts();
-        let used = self.used_bytes.fetch_add(len, Ordering::Relaxed) + len;
-        self.trim(self.bytes_max().saturating_sub(used));
-        Chunk::new(Block { memory, len, pool: Arc::clone(self), lease: Some(lease) })
-    }
-
-    /// The size of the blocks from [`Pool::chunk_in`] that only slices keep in use.
-    #[inline]
-    pub fn orphaned_bytes(&self) -> usize {
-        self.orphaned_bytes.load(Ordering::Relaxed)
-    }
-
-    pub(super) fn note_orphaned(&self, len: usize) {
-        self.orphaned_bytes.fetch_add(len, Ordering::Relaxed);
-    }
-
-    pub(super) fn forget_cache_block(&self, len: usize) {
-        self.orphaned_bytes.fetch_sub(len, Ordering::Relaxed);
-        self.used_bytes.fetch_sub(len, Ordering::Relaxed);
+        Chunk { block: Arc::new(self.allocate(capacity)), len: 0 }
     }
 
     /// Whether less than `bytes` of chunks are free, although the pool could keep that much more.
@@ -180,10 +146,9 @@ impl Pool {
             self.used_bytes.fetch_add(CHUNK_BYTES.get(), Ordering::Relaxed);
             // The compiler would omit writing zeros to memory that it knows to be zeroed.
             let memory = std::hint::black_box(Block::allocate(CHUNK_BYTES.get()));
-            let block =
-                Block { memory, len: CHUNK_BYTES.get(), pool: Arc::clone(self), lease: None };
+            let block = Block { memory, len: CHUNK_BYTES.get(), pool: Arc::clone(self) };
             block.zero(0..CHUNK_BYTES.get());
-            Chunk::new(block)
+            Chunk { block: Arc::new(block), len: 0 }
         };
         (0..bytes / CHUNK_BYTES.get()).map(new_chunk).collect()
     }
@@ -207,7 +172,7 @@ impl Pool {
             let taken = neighbours.find_map(|pool| pool.upgrade()?.take_free(len));
             taken.unwrap_or_else(|| Block::allocate(len))
         });
-        Block { memory, len, pool: Arc::clone(self), lease: None }
+        Block { memory, len, pool: Arc::clone(self) }
     }
 
     fn take_free(&self, len: usize) -> Option<NonNull<u8>> {

@@ -113,7 +113,7 @@ impl Shard {
             queue.push_back(append);
             return None;
         }
-        let (refusal, has_room) = (self.refusal(id), self.has_room_for_cache_block());
+        let refusal = self.refusal(id);
         let partition = match self.partitions.get_mut(&id) {
             _ if refusal == Some(Refusal::Closing) => return Some(Err(AppendError::NotLeader)),
             Some(PartitionState::Opening(_)) => {
@@ -134,9 +134,6 @@ impl Shard {
             return Some(Err(error));
         }
         let records = &append.item.records;
-        if has_room {
-            partition.prefer_cache_block(&self.pool, now, records.len());
-        }
         let result = match (append.origin, append.converted.as_deref()) {
             (AppendOrigin::Coordinator { .. }, _) if self.coordinators.is_loading(id) => {
                 Err(AppendError::NotLeader)

@@ -1,6 +1,6 @@
 //! Writes the tails of partitions to their segment files, and handles the results of all writes to segments.
 
-use millrace_base::limits::{CACHED_WRITE_BYTES, FLUSH_BYTES, URGENT_FLUSH_BYTES};
+use millrace_base::limits::{FLUSH_BYTES, URGENT_FLUSH_BYTES};
 use millrace_formats::splitmix;
 use millrace_formats::types::{Nanos, Offset, TopicPartition};
 
@@ -29,7 +29,7 @@ impl Shard {
             return;
         }
         let Some(partition) = self.partition_mut(id) else { return };
-        let is_rolling = partition.open_segments().nth(1).is_some();
+        let is_rolling = partition.open_segments().count() > 1;
         let is_awaited = partition.has_unlogged_records();
         let bytes = if is_rolling || is_awaited { 1 } else { bytes };
         if partition.scheduled_bytes() < bytes || !partition.can_write() {
@@ -95,7 +95,7 @@ impl Shard {
         for write in written {
             let gained = partition.write_completed(write.segment, write.end, write.end_offset);
             bytes += gained;
-            offer_to_cache(now.monotonic, partition, (write.segment, gained), effects);
+            effects.extend(offer_to_cache(now.monotonic, partition, write.segment, gained));
         }
         let is_catching_up = partition.is_catching_up();
         let end = partition.written_offset();
@@ -153,24 +153,21 @@ impl Shard {
     }
 }
 
-/// Offers the read cache what it can take after the file of a segment has gained this many bytes. The old records of a follower that is behind
+/// What the read cache can take after the file of a segment has gained this many bytes. The old records of a follower that is behind
 /// would evict recent ones.
 fn offer_to_cache<W>(
     now: Nanos,
-    partition: &mut Partition<W>,
-    (segment, gained): (Offset, u64),
-    effects: &mut Vec<Effect>,
-) {
+    partition: &Partition<W>,
+    segment: Offset,
+    gained: u64,
+) -> Option<Effect> {
     if partition.is_catching_up() {
-        return;
+        return None;
     }
+    let open = partition.open_segments().find(|open| open.base_offset == segment)?;
+    let (position, slices) = open.newly_cacheable(gained)?;
     let (dir, has_readers) = (partition.dir.clone(), partition.has_readers(now));
-    let Some(open) = partition.open_segment_mut(segment) else { return };
-    effects.extend(open.newly_cacheable(gained).map(|position| {
-        let slices = open.tail.slices(position, position + CACHED_WRITE_BYTES.get());
-        let (dir, block) = (dir.clone(), open.tail.share_with_cache(position));
-        Effect::Cache(Box::new(WrittenRange { dir, segment, position, slices, block, has_readers }))
-    }));
+    Some(Effect::Cache(Box::new(WrittenRange { dir, segment, position, slices, has_readers })))
 }
 
 /// Writes the end of a log to its segment files. The active file is truncated to its content, unless space is

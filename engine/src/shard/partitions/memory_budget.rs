@@ -3,9 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use millrace_base::limits::{
-    CACHED_WRITE_BYTES, MEMORY_RECLAIM_FLUSHES, MEMORY_RECLAIM_FLUSHES_MAX, TAIL_CACHE_BYTES,
-};
+use millrace_base::limits::{MEMORY_RECLAIM_FLUSHES, MEMORY_RECLAIM_FLUSHES_MAX, TAIL_CACHE_BYTES};
 use millrace_formats::types::{Nanos, TopicPartition};
 
 use crate::partition::Partition;
@@ -59,17 +57,9 @@ impl TailMemory {
 }
 
 impl Shard {
-    /// The memory for recent records. While a log is cleaned, the offset map of the cleaner takes a part of it. So do blocks
-    /// of the read cache that slow consumers keep in use, because their responses are charged only for chunks. Bytes.
+    /// The memory for recent records. While a log is cleaned, the offset map of the cleaner takes a part of it. Bytes.
     fn tail_bytes_max(&self) -> usize {
-        let limit = self.memory_limit().saturating_sub(self.cleaner_memory_bytes());
-        limit - self.pool.orphaned_bytes().min(limit / 3 * 2)
-    }
-
-    /// Whether a tail may take a block of the read cache, whose memory is released only as a whole.
-    pub(in crate::shard) fn has_room_for_cache_block(&self) -> bool {
-        self.memory.bytes + self.pool.orphaned_bytes() + CACHED_WRITE_BYTES.get() as usize
-            <= self.tail_bytes_max() / 16 * 11
+        self.memory_limit().saturating_sub(self.cleaner_memory_bytes())
     }
 
     /// While tails use more than this, partitions give up cached records although they have readers. Bytes.
@@ -158,8 +148,8 @@ impl Shard {
 
     /// The limit with which the shard would give up no records. It changes in large steps. Bytes.
     pub(crate) fn wanted_memory(&self) -> usize {
-        let of_others = self.memory_limit() - self.tail_bytes_max();
-        (3 * self.memory.bytes).next_power_of_two() + of_others
+        let of_cleaner = self.memory_limit() - self.tail_bytes_max();
+        (3 * self.memory.bytes).next_power_of_two() + of_cleaner
     }
 
     /// Changes the limit. [`Self::end_iteration`] then releases memory, or resumes the appends that wait for it.

@@ -286,7 +286,6 @@ impl ReadCache {
         let release = || {
             self.evict_oldest().is_some()
                 || self.prefaulted.borrow_mut().pop().is_some()
-                || self.env.pool().cache_blocks().pop().is_some()
         };
         pool.shrink() || (release() && pool.shrink())
     }
@@ -391,7 +390,6 @@ mod tests {
                 segment: SEGMENT.1,
                 position,
                 slices,
-                block: None,
                 has_readers,
             };
             self.cache.add_written(SEGMENT.0, range);

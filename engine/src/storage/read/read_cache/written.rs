@@ -1,21 +1,16 @@
-//! Fills the read cache with records that have just been written.
-//!
-//! Busy partitions with readers keep their tails in blocks that the cache has prepared, and return them when they are full. The records of
-//! other partitions are copied by the background thread, so producers do not wait for that.
+//! Fills the read cache with records that have just been written. The background thread copies them, so producers do not wait for that.
 
 use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
 
 use bytes::Bytes;
-use millrace_base::limits::CACHED_WRITE_BYTES;
 use millrace_formats::types::Nanos;
 use millrace_io::memory::discardable::{DiscardableBlock, EmptyBlock};
 
 use super::{BlockKey, Entry, ReadCache, report_lack_of_memory};
 use crate::shard::event::WrittenRange;
 use crate::storage::limits::{
-    READ_CACHE_LOSS_PAUSE_MS, READ_CACHE_TAIL_BLOCKS_MAX, READ_CACHE_UNREAD_AGE_MS,
-    READ_CACHE_WANTED_MS,
+    READ_CACHE_LOSS_PAUSE_MS, READ_CACHE_UNREAD_AGE_MS, READ_CACHE_WANTED_MS,
 };
 
 /// The blocks that came from appends.
@@ -25,8 +20,6 @@ pub(super) struct WrittenBlocks {
     cached_max: usize,
     /// How many more may wait for the background thread. Their records stay in memory until then.
     free_slots: usize,
-    /// The blocks for tails that wait for the background thread.
-    preparing: usize,
     /// Until then, appends are not cached unless readers want them.
     paused_until: Nanos,
     wanted_until: Nanos,
@@ -36,14 +29,7 @@ impl WrittenBlocks {
     pub fn new(cached_max: usize, waiting_max: usize) -> Self {
         let free_slots = if cached_max == 0 { 0 } else { waiting_max };
         let (paused_until, wanted_until) = Default::default();
-        Self {
-            cached: VecDeque::new(),
-            cached_max,
-            free_slots,
-            preparing: 0,
-            paused_until,
-            wanted_until,
-        }
+        Self { cached: VecDeque::new(), cached_max, free_slots, paused_until, wanted_until }
     }
 
     pub fn note_reader(&mut self, now: Nanos) {
@@ -77,16 +63,8 @@ fn split_off(slices: &mut VecDeque<Bytes>, mut len: usize) -> Option<Vec<Bytes>>
 impl ReadCache {
     /// Caches the whole blocks of a range, as far as the background thread keeps up.
     pub fn add_written(self: &Rc<Self>, incarnation: u64, range: WrittenRange) {
-        let WrittenRange { segment, position, slices, block, has_readers, .. } = range;
-        let (is_paused, needs_copy) = (self.is_paused(), block.is_none());
-        if let Some(block) = block {
-            self.evict_oldest_written();
-            self.insert_written(((incarnation, segment), position)).block.replace(Some(block));
-        }
-        if has_readers && !is_paused {
-            self.prepare_for_tail();
-        }
-        if is_paused || !needs_copy {
+        let WrittenRange { segment, position, slices, has_readers, .. } = range;
+        if self.is_paused() {
             return;
         }
         let mut slices = VecDeque::from(slices);
@@ -121,34 +99,8 @@ impl ReadCache {
         now < written.paused_until
     }
 
-    /// Provides a block for the next tail that wants one. The background thread takes its page faults.
-    fn prepare_for_tail(self: &Rc<Self>) {
-        let WrittenBlocks { preparing, cached_max, .. } = *self.written.borrow();
-        let is_wanted = self.block_bytes as u64 == CACHED_WRITE_BYTES.get()
-            && preparing + self.env.pool().cache_blocks().len()
-                < cached_max.min(READ_CACHE_TAIL_BLOCKS_MAX);
-        let Some(mut empty) = is_wanted.then(|| self.unused_block()).flatten() else { return };
-        self.written.borrow_mut().preparing += 1;
-        let own = Rc::clone(self);
-        self.env.spawn(async move {
-            let _turn = own.copying.acquire().await;
-            match own.env.compute_in_background(move || (empty.prefault(), empty)).await {
-                Ok((Ok(()), empty)) => {
-                    own.env.pool().cache_blocks().push(empty);
-                    own.written.borrow_mut().preparing -= 1;
-                }
-                Ok((Err(error), _)) | Err(error) => report_lack_of_memory(&error),
-            }
-        });
-    }
-
+    /// Reuses the oldest block from an append if there are too many. One that readers have just used stays, as if they had loaded it.
     fn block_for_written(self: &Rc<Self>) -> Option<EmptyBlock> {
-        self.evict_oldest_written();
-        self.unused_block()
-    }
-
-    /// Frees the oldest block from an append if there are too many. One that readers have just used stays, as if they had loaded it.
-    fn evict_oldest_written(&self) {
         let mut written = self.written.borrow_mut();
         if written.cached.len() >= written.cached_max
             && let Some((key, entry)) = written.cached.pop_front()
@@ -156,20 +108,17 @@ impl ReadCache {
         {
             self.entries.borrow_mut().remove(&key);
         }
-    }
-
-    fn insert_written(&self, key: BlockKey) -> Rc<Entry> {
-        let entry = Rc::new(Entry { written_at: Some(self.env.now()), ..Entry::empty(None) });
-        entry.verified.add(key.1..key.1 + self.block_bytes as u64);
-        self.written.borrow_mut().cached.push_back((key, Rc::downgrade(&entry)));
-        self.entries.borrow_mut().insert(key, Rc::clone(&entry), 1);
-        entry
+        self.unused_block()
     }
 
     /// A reader that comes earlier removes the entry and reads from disk: the background thread may get no processor for a long time.
     fn copy_in_background(self: &Rc<Self>, key: BlockKey, content: Vec<Bytes>, empty: EmptyBlock) {
-        let entry = self.insert_written(key);
-        self.written.borrow_mut().free_slots -= 1;
+        let entry = Rc::new(Entry { written_at: Some(self.env.now()), ..Entry::empty(None) });
+        entry.verified.add(key.1..key.1 + self.block_bytes as u64);
+        let mut written = self.written.borrow_mut();
+        written.free_slots -= 1;
+        written.cached.push_back((key, Rc::downgrade(&entry)));
+        self.entries.borrow_mut().insert(key, Rc::clone(&entry), 1);
         let own = Rc::clone(self);
         self.env.spawn(async move {
             let _turn = own.copying.acquire().await;

@@ -12,6 +12,7 @@ pub mod discardable;
 pub mod huge_pages;
 pub mod lending;
 mod non_temporal;
+mod numa;
 mod pool;
 
 use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};

@@ -14,7 +14,7 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use crossbeam_queue::SegQueue;
 
-use super::{ReadTarget, huge_pages, non_temporal};
+use super::{ReadTarget, huge_pages, non_temporal, numa};
 
 /// The smallest page of any kernel. Bytes.
 const PAGE_BYTES: usize = 4096;
@@ -44,8 +44,9 @@ impl Slab {
         if memory == libc::MAP_FAILED {
             return Err(io::Error::last_os_error());
         }
-        for advice in [libc::MADV_HUGEPAGE, libc::MADV_DONTDUMP] {
-            // SAFETY: the range is the new mapping, and neither advice changes its content. Both are optional.
+        let pages = if numa::exempt_from_balancing(memory, len) { libc::MADV_HUGEPAGE } else { libc::MADV_NOHUGEPAGE };
+        for advice in [pages, libc::MADV_DONTDUMP] {
+            // SAFETY: the range is the new mapping, and neither advice changes its content. A kernel may lack them.
             unsafe { libc::madvise(memory, len, advice) };
         }
         Ok(Self { memory, len })

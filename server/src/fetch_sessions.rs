@@ -200,23 +200,22 @@ const fn next_epoch(epoch: i32) -> i32 {
     }
 }
 
-fn requested_partitions(
-    request: &FetchRequest,
-    version: i16,
-) -> impl Iterator<Item = FetchPartition> {
-    request.topics.iter().flat_map(move |topic| {
+fn for_each_requested(request: &FetchRequest, version: i16, mut visit: impl FnMut(FetchPartition)) {
+    for topic in &request.topics {
         let key = TopicKey::new(&topic.topic, topic.topic_id, version);
-        topic.partitions.iter().map(move |partition| FetchPartition {
-            topic: key.clone(),
-            partition: partition.partition,
-            offset: partition.fetch_offset,
-            bytes_max: partition.partition_max_bytes,
-            leader_epoch: partition.current_leader_epoch,
-            last_fetched_epoch: partition.last_fetched_epoch,
-            log_start_offset: partition.log_start_offset,
-            sent_offsets: [-1; 2],
-        })
-    })
+        for partition in &topic.partitions {
+            visit(FetchPartition {
+                topic: key.clone(),
+                partition: partition.partition,
+                offset: partition.fetch_offset,
+                bytes_max: partition.partition_max_bytes,
+                leader_epoch: partition.current_leader_epoch,
+                last_fetched_epoch: partition.last_fetched_epoch,
+                log_start_offset: partition.log_start_offset,
+                sent_offsets: [-1; 2],
+            });
+        }
+    }
 }
 
 fn add_in_order<'a>(
@@ -253,7 +252,7 @@ impl Session {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
         self.epoch = next_epoch(self.epoch);
-        requested_partitions(request, version).for_each(|named| {
+        for_each_requested(request, version, |named| {
             let entry = self.upsert(named);
             if is_follower(request) {
                 // The follower may have had to change its log first, and then it has ignored the offsets in the last response.
@@ -340,7 +339,7 @@ impl FetchSessions {
     ) -> Result<FetchContext, ErrorCode> {
         let (id, epoch, is_follower) =
             (request.session_id, request.session_epoch, is_follower(request));
-        let (cache, named) = (self.cache(is_follower), || requested_partitions(request, version));
+        let cache = self.cache(is_follower);
         let slot = if id == 0 { None } else { self.find(client, id, is_follower) };
         if is_full_fetch(request) {
             if slot.is_some() {
@@ -350,7 +349,7 @@ impl FetchSessions {
                 INITIAL_EPOCH => SessionKind::Full(client.user.clone()),
                 _ => SessionKind::Sessionless,
             };
-            named().for_each(|it| partitions.push(it));
+            for_each_requested(request, version, |it| partitions.push(it));
             return Ok(FetchContext { kind, version, is_follower, partitions });
         }
         let slot = slot.ok_or(ErrorCode::FetchSessionIdNotFound)?;
@@ -362,9 +361,8 @@ impl FetchSessions {
                 add_in_order(all.values(), &mut partitions);
                 return Ok(is_kept);
             };
-            let keys = BTreeSet::from_iter(
-                named().map(|it| (it.topic, it.partition)).chain(changed.iter().map(key_of)),
-            );
+            let mut keys = BTreeSet::from_iter(changed.iter().map(key_of));
+            for_each_requested(request, version, |it| _ = keys.insert((it.topic, it.partition)));
             add_in_order(keys.iter().filter_map(|key| all.get(key)), &mut partitions);
             Ok(is_kept)
         });

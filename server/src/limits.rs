@@ -11,8 +11,10 @@ pub const PIPELINED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Size of a send operation from which on no more responses are added to it. Bytes.
 pub const SEND_BYTES: usize = 1024 * 1024;
-/// A shard keeps the lists of Produce requests for reuse up to this many partitions, and those of Fetch requests too.
-pub const REUSED_PARTITIONS_MAX: usize = 512;
+/// The lists of a Produce or Fetch request are reused if they have room for at most this many partitions.
+pub const REUSED_PARTITIONS_MAX: usize = 64;
+/// The same for all unused lists of a shard's Fetch requests together.
+pub const SPARE_FETCH_PARTITIONS_MAX: usize = 512;
 
 /// A frame with at least this many missing bytes is received directly into its own buffer. Bytes.
 pub const DIRECT_RECEIVE_BYTES: usize = 16 * 1024;

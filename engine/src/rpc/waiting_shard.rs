@@ -23,11 +23,10 @@ impl ShardClient {
         needs_one: bool,
         isolation: Isolation,
     ) -> Option<ReadPart> {
-        self.0.waiting_shard.borrow_mut().as_mut()?.read_from_memory(
-            self.env().now(),
-            item,
-            needs_one,
-            isolation,
-        )
+        let mut shard = self.0.waiting_shard.borrow_mut();
+        let part = shard.as_mut()?.read_from_memory(self.env().now(), item, needs_one, isolation);
+        // The first read of a round stands for the call.
+        self.count(|stats| stats.local_calls += u64::from(part.is_some() && needs_one));
+        part
     }
 }

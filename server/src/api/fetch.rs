@@ -27,8 +27,8 @@ use millrace_metadata::MetadataImage;
 use millrace_metadata::quota_kind::QuotaKind;
 use millrace_metadata::topics::TopicImage;
 
+use self::lists::FetchLists;
 pub(super) use self::lists::SpareLists;
-use self::lists::{FetchLists, release_frame};
 pub(super) use self::subscription::FollowerSubscription;
 use super::activity::{Role, Tally};
 use super::authorization::{Operation, Resource};
@@ -135,11 +135,11 @@ fn copied_bytes(response: &FetchResponse) -> usize {
 async fn handle(
     ctx: &Broker,
     meta: &RequestContext,
-    FetchLists { request, wanted, targets, read, parts, response }: &mut FetchLists,
+    lists: &mut FetchLists,
     memory: &mut Reservation,
 ) -> Result<FetchTimes, FetchResponse> {
     let (env, version) = (ctx.client.env(), meta.version());
-    let begun = env.now();
+    let (begun, FetchLists { request, wanted, .. }) = (env.now(), &mut *lists);
     let opened = ctx.fetch_sessions.open(
         begun,
         session_client(meta),
@@ -147,7 +147,7 @@ async fn handle(
         request,
         std::mem::take(wanted),
     );
-    let context = opened.map_err(error_response)?;
+    let mut context = opened.map_err(error_response)?;
     let mut bounds = bounds(ctx, request, Reader::Consumer { rack: rack(ctx, request) }, begun);
     let quota = ctx.quota(meta, QuotaKind::Fetch);
     if let Some(rate) = &quota {
@@ -156,7 +156,8 @@ async fn handle(
         bounds.bytes_max = bounds.bytes_max.min(bytes);
         bounds.bytes_min = bounds.bytes_min.min(bytes);
     }
-    release_frame(request);
+    lists.fit(&mut context.partitions);
+    let FetchLists { wanted, targets, read, parts, response, .. } = lists;
     let authorize = |topic: &str| ctx.authorize(meta, Operation::Read, Resource::Topic(topic));
     let (all, may_read_follower) = (0..context.partitions.len(), version >= FOLLOWER_READS_VERSION);
     let refused = readable_partitions(ctx, &context, all, may_read_follower, authorize, targets);

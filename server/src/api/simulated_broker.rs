@@ -135,6 +135,8 @@ pub fn run<F>(
 ) where
     F: Future<Output = ()> + 'static,
 {
+    // The broker of an earlier call would otherwise keep using the same files.
+    sim.kill();
     let envs = Vec::from_iter((0..settings.shards).map(|shard| sim.env(shard)));
     let wakes = Vec::from_iter(envs.iter().map(Env::waker));
     let signals = BrokerSignals::new(wakes.clone());

@@ -132,11 +132,17 @@ fn tiered_topics_keep_their_records_and_leave_no_objects() {
     use cluster::tiering::situations::Situation::{
         Diverged, FailedUpload, Rebuilt, RemoteRead, TopicDeleted,
     };
-    let (outcome, situations) = cluster::tiering::run(7, false);
-    assert_eq!(outcome.failure, None, "replay: {}", cluster::tiering::replay_arguments(7));
-    for situation in [Diverged, FailedUpload, Rebuilt, RemoteRead, TopicDeleted] {
-        assert!(situations.of(situation) > 0, "no {situation:?} in {situations}");
+    // Any change of the broker's timing changes what a seed does.
+    let mut missing = vec![Diverged, FailedUpload, Rebuilt, RemoteRead, TopicDeleted];
+    for seed in 7..13 {
+        let (outcome, situations) = cluster::tiering::run(seed, false);
+        assert_eq!(outcome.failure, None, "replay: {}", cluster::tiering::replay_arguments(seed));
+        missing.retain(|situation| situations.of(*situation) == 0);
+        if missing.is_empty() {
+            return;
+        }
     }
+    panic!("no run has {missing:?}");
 }
 
 #[test]

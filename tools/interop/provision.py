@@ -390,7 +390,8 @@ PARTS = {"containers": containers, "helm": helm, "kubernetes": kubernetes, "over
          "freezer": lambda: cgroup("freezer"), "loop": loop, "network": network, "jars": jars, "venv": venv, "kcat": kcat,
          "kafkajs": kafkajs, "rdkafka": rdkafka, "chromium": chromium, "prometheus": prometheus, "applications": applications,
          "go": go, "memory": lambda: cgroup("memory"),
-         "custom-resources": custom_resources, "openssl": lambda: package("openssl", "openssl")}
+         "custom-resources": custom_resources, "openssl": lambda: package("openssl", "openssl"),
+         "valgrind": lambda: package("valgrind", "valgrind")}
 
 
 def provide(names, may_skip=False):

@@ -1,6 +1,6 @@
 """Counts the instructions and allocations of small requests in a real broker, with callgrind.
 
-    python3 tools/interop/request_costs.py target/release/millrace --shards 15 --work /tmp/costs
+    python3 tools/interop/request_costs.py target/release/millrace --shards 15 --work target/costs
 
 One request is sent at a time, so it shares neither its wake-ups nor its commit. The work directory keeps a profile of each workload.
 """
@@ -18,6 +18,7 @@ from typing import NamedTuple
 import kafka_node
 from check import expect
 from checks import wire
+
 from target import Broker, Millrace
 
 TOPIC = "orders"
@@ -116,7 +117,7 @@ def measure(broker: Broker, shards: int) -> dict[str, Cost]:
         return read_profile(output.with_suffix(f".{dumps}")), output.with_suffix(f".{dumps}")
 
     broker.prefix = ["env", TUNABLES, "valgrind", "--tool=callgrind", "--compress-strings=no", f"--callgrind-out-file={output}"]
-    # Valgrind 3.19 stops all threads while one waits for io_uring.
+    # Every sandbox and every version of Valgrind supports epoll.
     broker.overrides |= {"millrace.shards": shards, "millrace.io.backend": "epoll",
                          "millrace.admin.listener": f"127.0.0.1:{kafka_node.free_port()}"}
     broker.start_seconds = 300

@@ -44,7 +44,11 @@ impl Slab {
         if memory == libc::MAP_FAILED {
             return Err(io::Error::last_os_error());
         }
-        let pages = if numa::exempt_from_balancing(memory, len) { libc::MADV_HUGEPAGE } else { libc::MADV_NOHUGEPAGE };
+        let pages = if numa::exempt_from_balancing(memory, len) {
+            libc::MADV_HUGEPAGE
+        } else {
+            libc::MADV_NOHUGEPAGE
+        };
         for advice in [pages, libc::MADV_DONTDUMP] {
             // SAFETY: the range is the new mapping, and neither advice changes its content. A kernel may lack them.
             unsafe { libc::madvise(memory, len, advice) };

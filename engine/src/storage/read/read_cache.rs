@@ -283,10 +283,8 @@ impl ReadCache {
 
     /// Gives up one block. Returns false if all are needed.
     fn shrink(&self, pool: &mut DiscardablePool) -> bool {
-        let release = || {
-            self.evict_oldest().is_some()
-                || self.prefaulted.borrow_mut().pop().is_some()
-        };
+        let release =
+            || self.evict_oldest().is_some() || self.prefaulted.borrow_mut().pop().is_some();
         pool.shrink() || (release() && pool.shrink())
     }
 
@@ -385,13 +383,7 @@ mod tests {
             let position = (index * self.cache.block_bytes) as u64;
             let (dir, slices) =
                 (Path::new("/d").into(), vec![vec![7; self.cache.block_bytes].into()]);
-            let range = WrittenRange {
-                dir,
-                segment: SEGMENT.1,
-                position,
-                slices,
-                has_readers,
-            };
+            let range = WrittenRange { dir, segment: SEGMENT.1, position, slices, has_readers };
             self.cache.add_written(SEGMENT.0, range);
             self.pause(READ_CACHE_LOSS_PAUSE_MS / 2).await;
             self.cache.entries.borrow_mut().get(&(SEGMENT, position))

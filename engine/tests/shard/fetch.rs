@@ -1,13 +1,15 @@
 //! Reads and delayed fetches.
 
 use millrace_engine::log::segment::SealedSegment;
-use millrace_engine::shard::call::{Isolation, Read, ReadError, ReadItem, ReadPart, Reader, Reply};
-use millrace_engine::shard::event::{DiskRecords, Event, Job};
+use millrace_engine::shard::call::{
+    DeleteRecords, DeleteRecordsItem, Isolation, Read, ReadError, ReadItem, ReadPart, Reader, Reply,
+};
+use millrace_engine::shard::event::{DiskRecords, Event, Job, StorageError};
 use millrace_engine::subscriptions::{AwaitedLog, DelayedFetch};
 use millrace_formats::types::Offset;
 use millrace_metadata::topic_config::TopicConfig;
 
-use crate::shard::harness::{TestShard, batch, empty_log, partition};
+use crate::shard::harness::{TestShard, batch, empty_log, io_error, partition};
 
 pub fn item(index: i32, offset: Offset) -> ReadItem {
     ReadItem {
@@ -192,8 +194,24 @@ fn a_follower_does_not_diverge_if_its_last_epoch_ends_in_a_compacted_gap() {
     read_across_compacted_gap(ReadItem { last_fetched_epoch: 0, ..item(0, 95) });
 }
 
-/// Compaction has removed offsets 95 to 99, among which epoch 1 begins.
-fn read_across_compacted_gap(item: ReadItem) {
+#[test]
+fn a_read_whose_segment_is_deleted_meanwhile_is_out_of_range_and_not_corrupt() {
+    let mut shard = with_two_sealed_segments();
+    read(&mut shard, 7, item(0, 99));
+    read(&mut shard, 8, item(0, 100));
+    let deletion = DeleteRecordsItem { partition: partition(0), before_offset: 100, timeout_ms: 0 };
+    shard.call(2, 9, DeleteRecords(vec![deletion]));
+    for job in std::mem::take(&mut shard.pending_reads) {
+        let Job::Read { read, slot, .. } = job else { panic!("{job:?}") };
+        let result = Err(StorageError { is_corruption: true, ..io_error() });
+        shard.event(3, Event::ReadDone { read, slot, result });
+    }
+    let errors = [7, 8].map(|number| *read_result(&shard, number).unwrap().as_ref().unwrap_err());
+    let deleted = ReadError::OutOfRange { log_start_offset: 100, log_end_offset: 200 };
+    assert_eq!(errors, [deleted, ReadError::Corrupt]);
+}
+
+fn with_two_sealed_segments() -> TestShard {
     let mut shard = TestShard::with_opening_partitions(1, 64 << 20);
     let sealed = |base_offset, next_offset| SealedSegment {
         base_offset,
@@ -209,6 +227,12 @@ fn read_across_compacted_gap(item: ReadItem) {
     log.epochs.assign(1, 97);
     shard.apply_leader(1, 1, 1);
     shard.event(1, Event::Opened { partition: partition(0), result: Ok(Box::new(log)) });
+    shard
+}
+
+/// Compaction has removed offsets 95 to 99, among which epoch 1 begins.
+fn read_across_compacted_gap(item: ReadItem) {
+    let mut shard = with_two_sealed_segments();
     read(&mut shard, 7, item);
     let next_read = |shard: &mut TestShard| match shard.pending_reads.pop() {
         Some(Job::Read { read, slot, plan, .. }) => (read, slot, plan),

@@ -213,10 +213,12 @@ impl Shard {
         let Some(disk_reads) = self.reads.context_mut(place.call) else { return };
         let Some(at) = disk_reads.iter().position(|read| read.slot == place.slot) else { return };
         let mut read = disk_reads.swap_remove(at);
-        let is_remote =
-            |log: &Partition<_>| log.tier.is_on() && read.item.offset < log.local_start();
-        if result.is_err() && self.partition(read.item.partition).is_some_and(is_remote) {
-            // On a full disk, local retention does not wait for readers.
+        let is_deleted = |log: &Partition<_>| {
+            let offset = read.item.offset;
+            offset < log.offsets.log_start() || (log.tier.is_on() && offset < log.local_start())
+        };
+        if result.is_err() && self.partition(read.item.partition).is_some_and(is_deleted) {
+            // On a full disk or with a short `file.delete.delay.ms`, retention does not wait for readers.
             return self.continue_read(place, read, effects);
         }
         let result = match result {
@@ -247,7 +249,7 @@ impl Shard {
         self.complete_read(place, result, effects);
     }
 
-    /// Plans a read again, because compaction or local retention has removed its records from the segment.
+    /// Plans a read again, because compaction or retention has removed its records from the segment.
     fn continue_read(&mut self, place: CallItem, read: PendingDiskRead, effects: &mut Vec<Effect>) {
         let PendingDiskRead { item, needs_one, isolation, .. } = read;
         match self.read_item(&item, needs_one, isolation) {

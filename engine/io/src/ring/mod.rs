@@ -6,7 +6,7 @@
 //! * `core`: operations in flight and their waiting tasks; `op`: one operation as a future; `descriptor`: closing after the last one.
 //! * `listener`, `stream` (with `receive` and `send`): TCP. `file_system`, `file`, `buffered`, `whole_flush`: disk. `blocking`: system
 //!   calls without an operation. `sys`: direct system calls. `file_lock`: locks that outlast all operations.
-//! * `reactor`: the task that submits operations, delivers completions and sleeps. Other tasks only queue
+//! * `reactor`: submits operations, delivers completions and sleeps. Tasks only queue
 //!   operations; the reactor submits those of one event-loop iteration with a single system call.
 //! * `env`: the `Env` that the rest of the engine uses.
 //!

@@ -82,7 +82,7 @@ impl Host {
         !self.chosen.is_empty()
     }
 
-    /// Adds the chosen parts to the entry that is about to be written.
+    /// Adds the chosen parts to the entry that is about to be written. There must be at least one.
     pub fn write_parts(
         &mut self,
         now: Nanos,

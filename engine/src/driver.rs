@@ -361,6 +361,7 @@ impl Driver {
                 stats.cross_shard_messages = self.client.stats().cross_shard_messages;
                 stats.wal_bytes = self.storage.wal_bytes();
                 stats.segment_bytes = self.storage.segment_bytes();
+                stats.recycled_segments = self.storage.recycled_segments();
                 self.client.reply(caller, Reply::GetStats(stats));
             }
             Effect::Reply(caller, reply) => self.client.reply(caller, reply),

@@ -46,6 +46,8 @@ define_faults! {
     AckBeforeFlush = "ack-before-flush",
     /// Appends that are written directly to their segment are acknowledged before they are flushed.
     AckBeforeSegmentFlush = "ack-before-segment-flush",
+    /// Appends to a recycled segment do not update its end mark.
+    KeepEndMark = "keep-end-mark",
     /// Batches on disk are considered valid regardless of their checksums.
     SkipCrc = "skip-crc",
     /// Some batches are assigned the offset of the previous record.

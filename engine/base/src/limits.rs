@@ -291,6 +291,8 @@ pub const WAL_GROWTH_HOLD_MS: u64 = 3 * FULL_DISK_RETRY_MS;
 pub const REMOVAL_STEP_BYTES: Limit<u64> = Limit::new(4 * 1024 * 1024, 64 * 1024);
 /// The pause after each step, as a multiple of its duration.
 pub const REMOVAL_PAUSE_FACTOR: u64 = 4;
+/// How often a partition with recycled files checks whether their old bytes are due, in milliseconds.
+pub const RECYCLING_CHECK_MS: Limit<u64> = Limit::new(500, 20);
 /// Gradual removals that the shards of a log directory run together, and likewise writes of followers that are behind.
 pub const DISK_TURNS_MAX: Limit<u64> = Limit::new(8, 4);
 

@@ -255,6 +255,13 @@ impl Env {
         Box::pin(async move { dispatch!(self, it => it.file_system().link_file(from, to).await) })
     }
 
+    /// Whether a path is a file, and no symbolic link, on a file system that overwrites blocks without allocating new ones.
+    pub fn overwrites_in_place<'a>(&'a self, path: &'a Path) -> PathOperation<'a, bool> {
+        Box::pin(
+            async move { dispatch!(self, it => it.file_system().overwrites_in_place(path).await) },
+        )
+    }
+
     /// Makes creations, renames and removals in a directory durable.
     pub fn sync_dir<'a>(&'a self, path: &'a Path) -> PathOperation<'a, ()> {
         Box::pin(async move { dispatch!(self, it => it.file_system().sync_dir(path).await) })

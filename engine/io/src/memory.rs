@@ -301,10 +301,16 @@ impl AlignedSlice {
         unsafe { self.block.memory.as_ptr().add(self.range.start) }
     }
 
+    /// The bytes.
+    #[must_use]
+    pub fn as_slice(&self) -> &[u8] {
+        self.block.slice(self.range.clone())
+    }
+
     /// A copy of the bytes, for simulated disks.
     #[must_use]
     pub fn to_vec(&self) -> Vec<u8> {
-        self.block.slice(self.range.clone()).to_vec()
+        self.as_slice().to_vec()
     }
 }
 

@@ -69,6 +69,8 @@ pub struct EngineSettings {
     pub commit_strategy: Option<CommitStrategy>,
     /// Whether the shards of a log directory share a write-ahead log (`millrace.wal.sharing`). With `None`, that depends on the load.
     pub shares_wal: Option<bool>,
+    /// `millrace.segment.recycle.ms`.
+    pub recycle_ms: u64,
     /// Whether to decompress and check the records of compressed batches.
     pub validate_records: bool,
     /// Settings of group coordinators.
@@ -131,6 +133,7 @@ impl EngineSettings {
             fsync: true,
             commit_strategy: None,
             shares_wal: None,
+            recycle_ms: 600_000,
             validate_records: false,
             group: GroupConfig::default(),
             transaction: TransactionConfig::default(),
@@ -169,6 +172,7 @@ impl EngineSettings {
                 .commit_strategy
                 .or(self.wal_dir_of(shard).map(|_| CommitStrategy::Wal)),
             shares_wal: self.shares_wal,
+            recycle_ms: self.recycle_ms,
             validate_records: self.validate_records,
             memory_bytes: self.per_shard(self.memory_bytes),
             wal_files_max: usize::try_from(self.wal_files_of(shard)).unwrap_or(usize::MAX),

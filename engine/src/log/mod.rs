@@ -3,6 +3,7 @@
 
 pub mod clean_shutdown;
 pub mod corruption;
+pub mod end_mark;
 pub mod file_names;
 pub mod index;
 pub mod index_check;

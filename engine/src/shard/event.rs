@@ -310,6 +310,8 @@ pub enum Job {
         segments: Vec<SealedSegment>,
         /// When to delete them.
         at: Nanos,
+        /// How much longer their bytes may remain, so that new segments can reuse the files.
+        recycle_ms: u64,
     },
     /// Clean a log: remove the records that newer ones with the same key have replaced. Reports
     /// [`Event::SegmentsReplaced`] for each replacement and then [`Event::Compacted`].

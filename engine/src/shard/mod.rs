@@ -103,6 +103,8 @@ pub struct ShardSettings {
     pub commit_strategy: Option<CommitStrategy>,
     /// Whether the shards of a log directory share a write-ahead log (`millrace.wal.sharing`). With `None`, that depends on the load.
     pub shares_wal: Option<bool>,
+    /// `millrace.segment.recycle.ms`.
+    pub recycle_ms: u64,
     /// Whether the records of compressed batches are validated (`millrace.validate.records`).
     pub validate_records: bool,
     /// Memory for records at the ends of partitions. Bytes.

@@ -52,6 +52,8 @@ pub struct ShardStats {
     pub wal_bytes: u64,
     /// Bytes written to segment files since the start, except by the log cleaner.
     pub segment_bytes: u64,
+    /// Segments that have reused the file of a deleted one.
+    pub recycled_segments: u64,
     /// Known ranges of corrupt records.
     pub corrupt_ranges: u64,
     /// The estimated memory of the groups of all shards. Bytes.

@@ -16,6 +16,8 @@ pub const CONCURRENT_WRITES_MAX: usize = 64;
 pub const CONCURRENT_DIRECTORY_OPERATIONS_MAX: usize = 64;
 /// Deleted files that are truncated step by step at the same time.
 pub const CONCURRENT_REMOVALS_MAX: usize = 4;
+/// Deleted segments that a partition keeps for reuse.
+pub const SPARE_SEGMENTS_MAX: usize = 256;
 /// Concurrent write operations of followers that are behind. With two, the disk has work while the shard prepares the next one.
 pub const CONCURRENT_CATCH_UP_WRITES_MAX: usize = 2;
 /// Memory for the indexes of sealed segments, in bytes.

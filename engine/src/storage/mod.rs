@@ -11,6 +11,7 @@ mod lru_cache;
 mod open_files;
 pub(crate) mod read;
 pub mod recovery;
+pub mod recycling;
 pub(crate) mod scheduler;
 mod sealed_files;
 mod tiering;
@@ -117,6 +118,7 @@ struct Inner {
     /// Up to where the WAL file in use is filled. Before the first commit, [`u64::MAX`].
     wal_position: Cell<u64>,
     segment_bytes: Cell<u64>,
+    recycled_segments: Cell<u64>,
     is_stopping: Cell<bool>,
 }
 
@@ -184,6 +186,7 @@ impl Storage {
             wal_bytes: Cell::new(0),
             wal_position: Cell::new(u64::MAX),
             segment_bytes: Cell::new(0),
+            recycled_segments: Cell::new(0),
             is_stopping: Cell::new(false),
         }))
     }
@@ -329,6 +332,12 @@ impl Storage {
     #[must_use]
     pub fn segment_bytes(&self) -> u64 {
         self.0.segment_bytes.get()
+    }
+
+    /// Segments that have reused the file of a deleted one since the start.
+    #[must_use]
+    pub fn recycled_segments(&self) -> u64 {
+        self.0.recycled_segments.get()
     }
 
     /// Enqueues and runs a job: see [`Storage::run_queued`].

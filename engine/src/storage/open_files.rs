@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use millrace_base::inject_fault;
@@ -92,6 +92,9 @@ impl OpenFiles {
         }
         let evictions = self.evictions.get();
         for state in [FileState::Live, FileState::Deleted] {
+            if state == FileState::Deleted && Some(base) <= dir.recycling.last_overwritten.get() {
+                break;
+            }
             let name = LogFileName { offset: base, kind: FileKind::Log, state };
             let path = dir.path.join(name.to_string());
             match self.env.open(&path, OpenMode::ReadWrite).await {
@@ -114,6 +117,18 @@ impl OpenFiles {
         dir: &PartitionDir,
         base: Offset,
     ) -> Result<EnvFile, StorageError> {
+        let create = async |path: &Path| self.env.open(path, OpenMode::CreateNew).await.map(drop);
+        self.segment_or_else(dir, base, create).await
+    }
+
+    /// The same, with a function that gives a file the name. It returns no descriptor, because jobs that hold one while they wait for
+    /// another could block each other during a shortage.
+    pub async fn segment_or_else(
+        &self,
+        dir: &PartitionDir,
+        base: Offset,
+        create: impl AsyncFnOnce(&Path) -> io::Result<()>,
+    ) -> Result<EnvFile, StorageError> {
         let key = FileKey::Segment(dir.incarnation, base);
         if let Some(file) = self.cached(key) {
             return Ok(file);
@@ -130,9 +145,7 @@ impl OpenFiles {
         // All earlier segments are flushed before their successor exists, even if appends are not flushed:
         // recovery could not tell a gap before valid records from corruption.
         self.flush_before(dir, base).await?;
-        let created = self.env.open(&path, OpenMode::CreateNew).await;
-        // Jobs that hold one descriptor while they wait for another could block each other during a shortage.
-        drop(created.map_err(|error| storage_error("create", &path, error))?);
+        create(&path).await.map_err(|error| storage_error("create", &path, error))?;
         let synced = match inject_fault!(NoDirectoryFlush) {
             false => self.env.sync_dir(&dir.path).await,
             true => Ok(()),
@@ -140,6 +153,7 @@ impl OpenFiles {
         if let Err(error) = synced {
             // The next attempt must not find the file, as its name may not be durable.
             drop(self.env.remove_file(&path).await);
+            self.evict_segment(dir, base);
             return Err(storage_error("flush directory", &dir.path, error));
         }
         let opened = self.env.open(&path, OpenMode::ReadWrite).await;

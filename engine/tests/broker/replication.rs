@@ -131,6 +131,7 @@ async fn start_shard(env: Env, node_id: NodeId) -> SimClient {
         fsync: true,
         commit_strategy: None,
         shares_wal: None,
+        recycle_ms: 600_000,
         validate_records: true,
         memory_bytes: 4 << 20,
         wal_files_max: 4,

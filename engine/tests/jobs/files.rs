@@ -347,6 +347,7 @@ fn deleted_segments_stay_readable_until_the_delay_ends() {
             dir: partition_dir(),
             segments: sealed[..1].to_vec(),
             at,
+            recycle_ms: 0,
         });
         assert_eq!(storage.running_jobs(), 1);
         let running = storage.clone();
@@ -401,8 +402,12 @@ fn interrupted_deletions_leave_no_gap() {
         let storage = Storage::new(env.clone(), settings(false));
         for segments in [older, newer] {
             let at = env.now().plus_ms(60_000);
-            let queued =
-                storage.enqueue(Job::DeleteSegments { dir: partition_dir(), segments, at });
+            let queued = storage.enqueue(Job::DeleteSegments {
+                dir: partition_dir(),
+                segments,
+                at,
+                recycle_ms: 0,
+            });
             let running = storage.clone();
             env.spawn(async move {
                 running.run_queued(queued, &|event| panic!("{event:?}")).await;

@@ -28,6 +28,8 @@ mod read_cache;
 #[cfg(test)]
 mod reads;
 #[cfg(test)]
+mod recycling;
+#[cfg(test)]
 mod retention;
 #[cfg(test)]
 mod scrub;

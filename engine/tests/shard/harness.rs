@@ -109,6 +109,7 @@ impl TestShard {
             fsync: true,
             commit_strategy,
             shares_wal: None,
+            recycle_ms: 600_000,
             validate_records: true,
             memory_bytes,
             wal_files_max: 4,

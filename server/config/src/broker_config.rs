@@ -254,6 +254,8 @@ pub struct MillraceConfig {
     pub is_pacing_fixed: bool,
     /// Time between two scrubs of sealed segments; 0 turns scrubbing off.
     pub scrub_interval_ms: u64,
+    /// How long the bytes of a deleted segment may remain for reuse; 0 turns recycling off.
+    pub segment_recycle_ms: u64,
     /// Maximum read rate of a shard while scrubbing.
     pub scrub_bytes_per_second: u64,
     /// How many partitions, groups and committed offsets have metrics of their own.
@@ -571,6 +573,7 @@ fn millrace(
         },
         pacing_us: s.limit("millrace.pacing.us").unwrap_or(COMMIT_PAUSE_US_MAX),
         is_pacing_fixed: s.limit("millrace.pacing.us").is_some(),
+        segment_recycle_ms: s.count("millrace.segment.recycle.ms"),
         scrub_interval_ms: s.count("millrace.scrub.interval.ms"),
         scrub_bytes_per_second: s.count("millrace.scrub.bytes.per.second"),
         metrics_partitions_max: usize::try_from(s.count("millrace.metrics.partitions.max"))

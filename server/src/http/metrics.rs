@@ -340,6 +340,12 @@ const STATS: &[(MetricType, &str, &str, ReadStats)] = &[
         "Bytes written to segment files, except by the log cleaner.",
         |r| r.stats.segment_bytes as f64,
     ),
+    (
+        MetricType::Counter,
+        "millrace_recycled_segments_total",
+        "Segments that have reused the file of a deleted one.",
+        |r| r.stats.recycled_segments as f64,
+    ),
 ];
 
 type ReadReplication = fn(&ReplicationStats) -> usize;

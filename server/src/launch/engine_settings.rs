@@ -52,6 +52,7 @@ pub(super) fn engine_settings(config: &Arc<BrokerConfig>, addresses: &Addresses)
         fsync: millrace.durability == Durability::Fsync,
         commit_strategy: pinned_commit_strategy(config),
         shares_wal: pinned_wal_sharing(config),
+        recycle_ms: millrace.segment_recycle_ms,
         validate_records: millrace.validation == RecordValidation::Deep,
         group: group_config(config),
         transaction: config.transactions.coordinator,

@@ -16,7 +16,7 @@ from . import kafka_brokers, secured_bad_input, secured_clients, secured_cluster
 from . import commands_access, commands_cluster  # noqa: F401
 from . import hand_over, manual, runbook  # noqa: F401
 from . import manual_secured  # noqa: F401
-from . import budgets, failover  # noqa: F401
+from . import budgets, failover, recycling  # noqa: F401
 from . import commands_elections, commands_json, commands_share  # noqa: F401
 from . import reassignments, rebalance  # noqa: F401
 from . import health_command, migrate_check  # noqa: F401

@@ -8,6 +8,7 @@
 
 #[cfg_attr(doc, doc(hidden))]
 pub mod backup;
+mod blocking_file;
 #[doc(hidden)]
 pub mod bucket_restore;
 mod chunks;

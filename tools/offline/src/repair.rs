@@ -3,7 +3,6 @@
 //! This happens only if the loss is accepted, and every changed file is backed up.
 
 mod abort_markers;
-mod blocking_file;
 mod generation;
 mod missing;
 
@@ -13,7 +12,6 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use abort_markers::AbortMarkers;
-use blocking_file::{BlockingFile, block_on};
 use generation::begin_generation;
 use millrace_engine::boot::BROKER_EPOCH;
 use millrace_engine::boot::first_release::is_first_release_checkpoints_name;
@@ -31,6 +29,7 @@ use millrace_formats::record::builder::empty_batches;
 use millrace_formats::types::Offset;
 use millrace_metadata::image::MetadataImage;
 
+use crate::blocking_file::{BlockingFile, block_on};
 use crate::directory::{LogDirectory, PartitionFiles, lock_error};
 use crate::metadata::{self, gaps_end};
 use crate::quantity::quantity;
@@ -82,7 +81,7 @@ pub fn repair_with_seed(
             if files.belongs_to_quorum() { after_corruption(files)? } else { points.get(files) };
         let mut surveyed = find_corruption(files, image.as_deref(), point)?;
         for found in &mut surveyed {
-            ignore_tail_in_wal(found, files, redo.map(Vec::as_slice).unwrap_or_default());
+            ignore_tail_in_wal(found, files, redo.map(Vec::as_slice).unwrap_or_default())?;
         }
         let corrupt: Vec<_> =
             surveyed.iter().filter(|found| !found.corrupt_ranges.is_empty()).collect();
@@ -156,8 +155,13 @@ fn has_lost_end_with_wal(dir: &LogDirectory, segments: &[SegmentReport]) -> bool
 }
 
 /// After a crash, it is normal that a segment ends before the recovery point and the write-ahead log continues it.
-fn ignore_tail_in_wal(found: &mut SegmentReport, files: &PartitionFiles, redo: &[RedoRecord]) {
-    let file_bytes = files.segments.get(&found.base_offset).copied().unwrap_or_default();
+fn ignore_tail_in_wal(
+    found: &mut SegmentReport,
+    files: &PartitionFiles,
+    redo: &[RedoRecord],
+) -> io::Result<()> {
+    let path = files.file_path(found.base_offset, FileKind::Log);
+    let file_bytes = SegmentReader::open(&path)?.file_bytes();
     found.corrupt_ranges.retain(|range| {
         let continues = |record: &RedoRecord| {
             record.segment == found.base_offset
@@ -165,6 +169,7 @@ fn ignore_tail_in_wal(found: &mut SegmentReport, files: &PartitionFiles, redo: &
         };
         range.end_position < file_bytes || !redo.iter().any(continues)
     });
+    Ok(())
 }
 
 /// Removes the segment checkpoints. They describe the old content of segments, and the broker would

@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::SystemTime;
 
 use millrace_base::limits::{BATCH_BYTES_MAX, DECOMPRESSED_BYTES_MAX};
+use millrace_engine::log::end_mark::MARK_KEY;
 use millrace_engine::log::scan::{
     CorruptionKind, CorruptionProbe, ScanRules, ScannedBatch, SegmentScanner, StopReason,
 };
@@ -18,6 +19,7 @@ use millrace_formats::record::batch::BatchHeader;
 use millrace_formats::record::batches::RecordBatch;
 use millrace_formats::types::Offset;
 
+use crate::blocking_file::BlockingFile;
 use crate::chunks::read_chunks;
 use crate::directory::PartitionFiles;
 
@@ -76,9 +78,7 @@ pub fn full_header(batch: &ScannedBatch<'_>) -> BatchHeader {
 #[derive(Debug)]
 pub struct SegmentReader {
     /// None if the segment exists only in the write-ahead log.
-    file: Option<File>,
-    path: PathBuf,
-    file_bytes: u64,
+    file: Option<BlockingFile>,
 }
 
 impl SegmentReader {
@@ -96,26 +96,27 @@ impl SegmentReader {
 
     /// Reads an open file, up to the size that it has now.
     pub(crate) fn from_file(file: File, path: &Path) -> io::Result<Self> {
-        let file_bytes = file.metadata()?.len();
-        Ok(Self { file: Some(file), path: path.to_owned(), file_bytes })
+        Ok(Self { file: Some(BlockingFile::new(file, path)?) })
     }
 
     pub(crate) const fn without_file() -> Self {
-        Self { file: None, path: PathBuf::new(), file_bytes: 0 }
+        Self { file: None }
     }
 
-    pub(crate) const fn file_bytes(&self) -> u64 {
-        self.file_bytes
+    pub(crate) fn file_bytes(&self) -> u64 {
+        self.file.as_ref().map_or(0, |file| file.bytes)
     }
 
     pub(crate) fn modified(&self) -> io::Result<Option<SystemTime>> {
-        self.file.as_ref().map(|file| file.metadata()?.modified()).transpose()
+        self.file.as_ref().map(|it| it.file.metadata()?.modified()).transpose()
     }
 
-    /// Whether the file has lost its name, and has been truncated since it was opened.
+    /// Whether the file has lost its name since it was opened, and has been truncated or may have been recycled.
     pub(crate) fn is_being_removed(&self) -> io::Result<bool> {
-        let now = self.file.as_ref().map(File::metadata).transpose()?;
-        Ok(now.is_some_and(|now| now.nlink() == 0 && now.len() < self.file_bytes))
+        let Some(BlockingFile { file, path, bytes }) = &self.file else { return Ok(false) };
+        let now = file.metadata()?;
+        Ok(now.nlink() == 0 && now.len() < *bytes
+            || !path.try_exists()? && path.with_file_name(MARK_KEY).try_exists()?)
     }
 
     /// Passes every valid batch to `each`: first those of the file, then those of `redo`.
@@ -155,7 +156,7 @@ impl SegmentReader {
                 next_offset,
                 stop_reason: end.stop,
                 wal_bytes,
-                file_bytes: self.file_bytes,
+                file_bytes: self.file_bytes(),
                 redo_gap: None,
             };
             let length = |item: &RedoRecord| item.bytes.len() as u64;
@@ -198,7 +199,7 @@ impl SegmentReader {
             first.is_none()
         })?;
         if first.is_none() {
-            let zeros = self.file_bytes.saturating_sub(end.position);
+            let zeros = self.file_bytes().saturating_sub(end.position);
             return Ok(if zeros == 0 {
                 TailContent::Empty
             } else {
@@ -208,7 +209,7 @@ impl SegmentReader {
         let mut probe = CorruptionProbe::new(end.next_offset, end.position, BATCH_BYTES_MAX);
         self.read_chunks(end.position, |chunk| probe.feed(chunk))?;
         Ok(match probe.finish() {
-            CorruptionKind::Tail => TailContent::TornWrite(self.file_bytes - end.position),
+            CorruptionKind::Tail => TailContent::TornWrite(self.file_bytes() - end.position),
             CorruptionKind::Undetermined => {
                 TailContent::UnreachableRecords(end.position, end.next_offset)
             }
@@ -225,7 +226,7 @@ impl SegmentReader {
                 if was_flushed || reach > UNFLUSHED_BYTES_MAX {
                     TailContent::UnreachableRecords(position, base_offset)
                 } else {
-                    TailContent::TornWrite(self.file_bytes - end.position)
+                    TailContent::TornWrite(self.file_bytes() - end.position)
                 }
             }
         })
@@ -238,7 +239,7 @@ impl SegmentReader {
         each: impl FnMut(&[u8]) -> bool,
     ) -> io::Result<()> {
         let Some(file) = &self.file else { return Ok(()) };
-        read_chunks(file, &self.path, position..self.file_bytes, each)
+        read_chunks(&file.file, &file.path, position..file.bytes, each)
     }
 }
 

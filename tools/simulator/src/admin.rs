@@ -31,6 +31,8 @@ const SEGMENT_BYTES_MAX: Limit<u64> =
 /// The topic setting that the workload alters. The engine does not act on it.
 const TESTED_CONFIG: &str = "flush.ms";
 const TOPIC_RESOURCE_TYPE: i8 = 2;
+/// See [`run_retention`].
+const RETAINED_RECORDS: i64 = 40;
 const OP_SET: i8 = 0;
 
 /// Calls the controller. Returns none if a disk fault explains the missing reply.
@@ -269,15 +271,40 @@ async fn alter_config(context: &Rc<SimContext>, client: &SimClient) {
 }
 
 /// Deletes the records before a random offset.
+/// Keeps the first partitions of topics short, so that their segments are recycled.
+pub async fn run_retention(context: Rc<SimContext>, client: SimClient) {
+    while !client.is_stopping() {
+        let keys = context.model.borrow().live_partitions();
+        for key in keys.into_iter().filter(|key| key.partition == 0) {
+            let start = context.model.borrow().requested_log_start(key);
+            let end = context.model.borrow().expected_end_offset(key);
+            if end - start > RETAINED_RECORDS {
+                delete_records_before(&context, &client, key, start.midpoint(end)).await;
+            }
+        }
+        sleep(&client, context.rng.between(1_000_000, 20_000_000)).await;
+    }
+}
+
 async fn delete_records(context: &Rc<SimContext>, client: &SimClient) {
     let Some(key) = context.random_partition() else { return };
-    let Some(partition) = context.topic_partition(key) else { return };
     let end = context.model.borrow().expected_end_offset(key);
     let before_offset = match context.rng.chance_percent(30) {
         // Deletes everything but the active segment.
         true => end,
         false => i64::try_from(context.rng.below(end.unsigned_abs() + 1)).unwrap_or_default(),
     };
+    delete_records_before(context, client, key, before_offset).await;
+}
+
+async fn delete_records_before(
+    context: &Rc<SimContext>,
+    client: &SimClient,
+    key: PartitionKey,
+    before_offset: i64,
+) {
+    let Some(partition) = context.topic_partition(key) else { return };
+    let end = context.model.borrow().expected_end_offset(key);
     context.model.borrow_mut().record_log_start_request(key, before_offset);
     context.trace(|| format!("  deleting the records of {key:?} before {before_offset}"));
     let item = DeleteRecordsItem { partition, before_offset, timeout_ms: 30_000 };

@@ -85,6 +85,8 @@ fn settings(setup: BrokerConfig) -> EngineSettings {
         read_cache_bytes: read_cache_bytes(setup.shards),
         wal_bytes: setup.wal_bytes,
         shares_wal: setup.shares_wal,
+        // The shorter time ends during an incarnation.
+        recycle_ms: if setup.shards.is_multiple_of(3) { 100 } else { 600_000 },
         fsync: setup.fsync,
         metadata_segment_ms: 50,
         // Only the end of the metadata log is kept.

@@ -61,6 +61,9 @@ pub async fn run_shard_clients(
         context.phase.set(Phase::Working);
         if context.workload.has(Feature::Administration) {
             client.env().spawn(admin::run_admin_client(Rc::clone(&context), client.clone()));
+            if context.rng.chance_percent(50) {
+                client.env().spawn(admin::run_retention(Rc::clone(&context), client.clone()));
+            }
         }
         if context.workload.has(Feature::Compaction) {
             client.env().spawn(compaction::run_client(Rc::clone(&context), client.clone()));

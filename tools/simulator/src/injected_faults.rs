@@ -79,6 +79,7 @@ fn detectors(injected: InjectedFault) -> &'static [Detector] {
         | InjectedFault::ReorderWhileOpening
         | InjectedFault::UnorderedSharedWal
         | InjectedFault::ReleaseSharedWalEarly
+        | InjectedFault::KeepEndMark
         | InjectedFault::SwapBeforeFlush => &[Detector::Crashes, Detector::PowerCuts],
         InjectedFault::ReleaseLockEarly => &[Detector::QuickRestarts],
         InjectedFault::KeepWalAfterShutdown => &[Detector::Operator(with_repairs)],

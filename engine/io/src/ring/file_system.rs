@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rustix::fs::{IFlags, fstatfs, ioctl_getflags, ioctl_setflags};
+use rustix::fs::{IFlags, fstatfs, ioctl_getflags, ioctl_setflags, statfs};
 
 use super::blocking::BlockingThread;
 use super::core::Ring;
@@ -343,6 +343,16 @@ impl FileSystem {
             self.blocking.run(move || std::fs::hard_link(from, to)).await?
         };
         self.ring.retry(link).await
+    }
+
+    /// See [`crate::Env::overwrites_in_place`].
+    pub(crate) async fn overwrites_in_place(&self, path: &Path) -> io::Result<bool> {
+        let path = path.to_owned();
+        let check = move || {
+            let kinds = [libc::EXT4_SUPER_MAGIC, libc::XFS_SUPER_MAGIC];
+            Ok(path.symlink_metadata()?.is_file() && kinds.contains(&statfs(&path)?.f_type))
+        };
+        self.blocking.run(check).await?
     }
 
     /// Renames a file or directory.

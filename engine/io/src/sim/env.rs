@@ -503,6 +503,11 @@ impl SimEnv {
         run_simple_op(&self.world, OpKind::Rename, from, work).await
     }
 
+    /// Also on a disk that copies on write, as xfs does for a file with reflinks.
+    pub(crate) async fn overwrites_in_place(&self, path: &Path) -> io::Result<bool> {
+        run_simple_op(&self.world, OpKind::Open, path, |_: &World, _: &Path| Ok(true)).await
+    }
+
     pub(crate) async fn sync_dir(&self, path: &Path) -> io::Result<()> {
         let _descriptor = self.descriptor().await?;
         let mark = self.world.disk.borrow().last_change_id();

@@ -175,5 +175,8 @@ pub(in crate::shard) fn delete_expired(
         log_start_offset = partition.offsets.log_start(), "deleting old segments");
     let delay_ms = u64::try_from(partition.config.file_delete_delay_ms).unwrap_or_default();
     let (dir, at) = (partition.dir.clone(), now.monotonic.plus_ms(delay_ms));
-    effects.push(Effect::Run(Job::DeleteSegments { dir, segments, at }));
+    // Unflushed writes gain nothing from recycling, and internal logs may rely on reserved space.
+    let recycles = !partition.topic.starts_with("__") && shard.settings.fsync;
+    let recycle_ms = if recycles { shard.settings.recycle_ms } else { 0 };
+    effects.push(Effect::Run(Job::DeleteSegments { dir, segments, at, recycle_ms }));
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use millrace_formats::types::{Generation, LeaderEpoch, LogId, Offset, TopicId};
 
+use crate::log::end_mark::MARK_KEY;
 use crate::log::file_names::{FileKind, FileState, LogFileName};
 use crate::log::offset_gaps;
 use crate::log::partition_metadata::{LogChange, PARTITION_METADATA, PartitionMetadata};
@@ -49,6 +50,7 @@ struct DirListing {
     stale_files: Vec<String>,
     /// Whether there are `.swap` files, which only Apache Kafka makes.
     has_swap_files: bool,
+    has_mark_key: bool,
 }
 
 impl DirListing {
@@ -91,6 +93,8 @@ async fn open_dir(
     open: Open,
     flushes: &Flushes,
 ) -> Result<RecoveredLog, StorageError> {
+    dir.recycling.forget().await;
+    storage.0.open_files.evict_dir(dir);
     if let Some(copy) = &open.copy {
         adopt_copy(storage, dir, &copy.path).await?;
     }
@@ -178,6 +182,9 @@ async fn recover(
     let recovery_point = storage.settings().recovery_points.get(&recorded).copied();
     // A copy was flushed completely.
     let recovery_point = recovery_point.max(open.copy.as_ref().map(|copy| copy.end_offset));
+    if listing.has_mark_key {
+        Box::pin(storage.remove_old_bytes(&dir.path, &redo, recovery_point)).await?;
+    }
     let stored_epochs = match metadata.pending_change {
         // They are those of the removed records.
         Some(LogChange::Restart { .. }) => None,
@@ -358,6 +365,7 @@ async fn list_files(storage: &Storage, dir: &PartitionDir) -> Result<DirListing,
     let mut listing = DirListing::default();
     for name in entries.into_iter().map(|entry| entry.name) {
         let Some(file) = LogFileName::parse(&name) else {
+            listing.has_mark_key |= name == MARK_KEY;
             if name.ends_with(".tmp") {
                 listing.stale_files.push(name);
             }

@@ -2,6 +2,7 @@
 //! because reads may still need them. Repeats operations that cannot be given up.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::io;
 use std::path::Path;
@@ -19,15 +20,16 @@ use crate::storage::{Storage, is_full, storage_error};
 pub struct DiskPressure {
     /// When a write last failed because the disk was full.
     last_disk_full: Cell<Option<Nanos>>,
-    /// Delayed deletions.
-    waiters: RefCell<Vec<Waker>>,
+    /// Delayed deletions, by their numbers.
+    waiters: RefCell<BTreeMap<u64, Waker>>,
+    next_waiter: Cell<u64>,
 }
 
 impl DiskPressure {
     /// Reports that the disk is full, which ends all delays.
     pub fn note_disk_full(&self, now: Nanos) {
         self.last_disk_full.set(Some(now));
-        for waker in self.waiters.take() {
+        for waker in self.waiters.take().into_values() {
             waker.wake();
         }
     }
@@ -39,18 +41,25 @@ impl DiskPressure {
 
     /// Waits until `at`, or until the disk is full.
     pub async fn delay_deletion(&self, env: &Env, at: Nanos) {
+        let number = self.next_waiter.replace(self.next_waiter.get() + 1);
         let disk_full = poll_fn(|context| {
             if self.is_active(env.now()) {
                 return Poll::Ready(());
             }
-            self.waiters.borrow_mut().push(context.waker().clone());
+            self.waiters.borrow_mut().insert(number, context.waker().clone());
             Poll::Pending
         });
         future::or(disk_full, env.sleep_until(at)).await;
+        self.waiters.borrow_mut().remove(&number);
     }
 }
 
 impl Storage {
+    /// Whether the disk was full a moment ago.
+    pub(crate) fn must_free_space(&self) -> bool {
+        self.0.disk_pressure.is_active(self.env().now())
+    }
+
     /// Repeats an operation until the disk has space for it or the broker stops. On a copy-on-write file system, even removing a file
     /// or flushing a directory needs space.
     pub(crate) async fn retry_while_full<T>(

@@ -15,6 +15,7 @@ use std::task::{Poll, Waker};
 
 use millrace_io::taken_names::TakenName;
 
+use crate::storage::recycling::state::Recycling;
 use crate::storage::scheduler::latest_wins_queue::LatestWinsQueue;
 use crate::storage::scheduler::semaphore::Semaphore;
 use crate::storage::sealed_files::SealedFiles;
@@ -37,6 +38,7 @@ pub struct PartitionDir {
     pub transaction_indexes: TransactionIndexes,
     /// Cloned by jobs that read segments for so long that these may be deleted meanwhile.
     pub long_reads: Rc<()>,
+    pub recycling: Recycling,
     guards: Cell<usize>,
     is_removed: Cell<bool>,
     is_name_free: Cell<bool>,
@@ -83,6 +85,21 @@ impl PartitionDir {
 #[derive(Debug)]
 pub struct DirGuard(Rc<PartitionDir>);
 
+impl DirGuard {
+    /// Lets the directory be removed during a wait. Returns the guard again unless that has begun.
+    pub async fn release_during(self, wait: impl Future<Output = ()>) -> Option<Self> {
+        let dir = Rc::clone(&self.0);
+        drop(self);
+        wait.await;
+        (!dir.is_removed()).then(|| Self::new(dir))
+    }
+
+    fn new(dir: Rc<PartitionDir>) -> Self {
+        dir.guards.update(|count| count + 1);
+        Self(dir)
+    }
+}
+
 impl std::ops::Deref for DirGuard {
     type Target = PartitionDir;
 
@@ -93,8 +110,7 @@ impl std::ops::Deref for DirGuard {
 
 impl Clone for DirGuard {
     fn clone(&self) -> Self {
-        self.0.guards.set(self.0.guards.get() + 1);
-        Self(Rc::clone(&self.0))
+        Self::new(Rc::clone(&self.0))
     }
 }
 
@@ -168,6 +184,7 @@ impl DirTable {
             sealed_files: SealedFiles::default(),
             transaction_indexes: TransactionIndexes::default(),
             long_reads: Rc::default(),
+            recycling: Recycling::default(),
             guards: Cell::new(0),
             is_removed: Cell::new(false),
             is_name_free: Cell::new(false),
@@ -187,9 +204,7 @@ impl PartitionDirs {
     /// Returns a guard on the current incarnation of a directory.
     #[must_use]
     pub fn acquire(&self, path: &Arc<Path>) -> DirGuard {
-        let dir = self.0.borrow_mut().current_or_new(path);
-        dir.guards.set(dir.guards.get() + 1);
-        DirGuard(dir)
+        DirGuard::new(self.0.borrow_mut().current_or_new(path))
     }
 
     /// Ends the current incarnation of a directory. The next [`PartitionDirs::acquire`] starts a new one.

@@ -214,12 +214,12 @@ impl Storage {
                 self.run_read(job, &dir, emit).await
             }
             (
-                Job::DeleteSegments { segments, at, .. },
+                Job::DeleteSegments { segments, at, recycle_ms, .. },
                 OrderingToken::SegmentDeletion(dir, turn),
             ) => {
-                let result =
-                    delete::delete_segments(self, (dir, turn), &segments, at, running).await;
-                result.err().map(Event::JobFailed)
+                let times = (at, recycle_ms);
+                let result = delete::delete_segments(self, (dir, turn), &segments, times, running);
+                result.await.err().map(Event::JobFailed)
             }
             (
                 Job::Tiering(request),

@@ -30,7 +30,7 @@ pub(crate) async fn delete_segments(
     storage: &Storage,
     (dir, turn): (DirGuard, Acquire),
     segments: &[SealedSegment],
-    at: Nanos,
+    (at, recycle_ms): (Nanos, u64),
     running: RunningJobGuard,
 ) -> Result<(), StorageError> {
     let permit = turn.await;
@@ -49,28 +49,29 @@ pub(crate) async fn delete_segments(
     dir.is_deleting_segments.set(false);
     drop(permit);
     // While it only waits, the job must not delay a shutdown or the removal of the directory.
-    let (path, incarnation) = (Arc::clone(&dir.path), dir.incarnation);
-    drop(dir);
     drop(running);
-    storage.0.disk_pressure.delay_deletion(storage.env(), at).await;
-    let dir = storage.0.partition_dirs.acquire(&path);
-    if dir.incarnation != incarnation {
-        // Opening the directory again removes the files.
-        return Ok(());
-    }
+    let delay = storage.0.disk_pressure.delay_deletion(storage.env(), at);
+    // Otherwise, opening the directory again removes the files.
+    let Some(dir) = dir.release_during(delay).await else { return Ok(()) };
     for segment in segments {
         storage.0.open_files.evict_segment(&dir, segment.base_offset);
     }
     // What was read from a truncated file would look corrupt.
     drop(dir.sealed_files.lock().await);
     let is_read = Rc::strong_count(&dir.long_reads) > 1;
-    for path in renamed {
-        let removed = storage.remove_gradually(&path, || is_read || dir.is_removed()).await;
-        if let Err(error) = removed {
-            tracing::warn!(path = %path.display(), %error, "cannot remove a file of a deleted segment");
+    for segment in segments {
+        if let Some(spare) = storage.keep_as_spare(&dir, segment.base_offset, recycle_ms).await {
+            renamed.retain(|path| *path != spare);
         }
     }
-    Ok(())
+    let expiry = storage.expire_old_bytes(dir.clone());
+    let removal = async move {
+        for path in renamed {
+            storage.remove_deleted_file(&path, || is_read || dir.is_removed()).await;
+        }
+        Ok(())
+    };
+    future::try_zip(removal, expiry).await.map(drop)
 }
 
 /// Renames the files of a segment, durably. Segments are renamed one by one, oldest first, and the log before its other

@@ -47,6 +47,13 @@ impl Storage {
         Ok(())
     }
 
+    /// The same for a file of a deleted segment. If that fails, the next start removes it.
+    pub(crate) async fn remove_deleted_file(&self, path: &Path, is_urgent: impl Fn() -> bool) {
+        if let Err(error) = self.remove_gradually(path, is_urgent).await {
+            tracing::warn!(path = %path.display(), %error, "cannot remove a file of a deleted segment");
+        }
+    }
+
     async fn unless<T>(
         &self,
         is_urgent: impl Fn() -> bool,
@@ -66,12 +73,26 @@ impl Storage {
         if file.link_count()? > 0 {
             return Ok(());
         }
-        let env = self.env();
         let mut bytes = file.size().await?;
         if bytes <= REMOVAL_STEP_BYTES.get() {
             return Ok(());
         }
-        let is_urgent = || is_urgent() || self.0.disk_pressure.is_active(env.now());
+        let step = async || {
+            bytes -= REMOVAL_STEP_BYTES.get();
+            file.truncate(bytes).await?;
+            file.sync_data().await.map(|()| bytes > REMOVAL_STEP_BYTES.get())
+        };
+        self.free_in_steps(is_urgent, step).await
+    }
+
+    /// Repeats a step with pauses while it returns true. Ends early if the disk is full or `is_urgent` returns true.
+    pub(crate) async fn free_in_steps<E>(
+        &self,
+        is_urgent: impl Fn() -> bool,
+        mut step: impl AsyncFnMut() -> Result<bool, E>,
+    ) -> Result<(), E> {
+        let env = self.env();
+        let is_urgent = || is_urgent() || self.must_free_space();
         let queues = self.0.disk_queues.borrow().clone();
         let deadline = env.now().plus_ms(TURN_WAIT_MS_MAX);
         let _turn = self
@@ -80,11 +101,10 @@ impl Storage {
                 queues.removals.turn(env, TURN_POLL_MS),
             )
             .await;
-        while bytes > REMOVAL_STEP_BYTES.get() && !is_urgent() {
+        let mut has_more = true;
+        while has_more && !is_urgent() {
             let start = env.now();
-            bytes -= REMOVAL_STEP_BYTES.get();
-            file.truncate(bytes).await?;
-            file.sync_data().await?;
+            has_more = step().await?;
             let end = env.now();
             env.sleep_until(Nanos(end.0 + (end.0 - start.0) * REMOVAL_PAUSE_FACTOR)).await;
         }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use millrace_formats::types::{Offset, Uuid};
 use millrace_io::{Env, File, OpenMode};
 
+use crate::log::end_mark::MARK_KEY;
 use crate::log::file_names::{
     DirectoryKind, FileKind, FileState, LogFileName, renamed_directory_name,
 };
@@ -131,7 +132,9 @@ async fn link_files(
     for entry in entries.map_err(|error| storage_error("list", &open.dir, error))? {
         let is_needed = match LogFileName::parse(&entry.name) {
             Some(file) => file.state == FileState::Live && file.offset >= first,
-            None => [PARTITION_METADATA, epochs::FILE_NAME].contains(&entry.name.as_str()),
+            None => {
+                [PARTITION_METADATA, epochs::FILE_NAME, MARK_KEY].contains(&entry.name.as_str())
+            }
         };
         if is_needed {
             storage.link_or_copy(&entry.path, &target.join(&entry.name)).await?;
@@ -149,6 +152,7 @@ impl Storage {
         note: &QuarantineNote,
     ) -> Result<(), StorageError> {
         sync_parent(self, dir).await?;
+        self.remove_old_bytes(dir, &[], None).await?;
         let path = dir.join(PARTITION_METADATA);
         let text = none_if_missing(self.env().read_file(&path, SMALL_FILE_BYTES_MAX).await);
         let text = text.map_err(|error| read_error("read", &path, error))?.unwrap_or_default();

@@ -53,18 +53,35 @@ impl Storage {
     async fn write_segment(
         &self,
         dir: &PartitionDir,
-        write: SegmentWrite,
+        mut write: SegmentWrite,
         options: WriteOptions,
     ) -> Result<(), StorageError> {
-        let SegmentWrite { segment, position, slices, allocate, end, .. } = write;
+        let SegmentWrite { segment, position, allocate, end, .. } = write;
         let running = self.begin_write(match options.priority {
             WritePriority::Urgent | WritePriority::Bulk => WriteKind::Segment,
             WritePriority::CatchUp | WritePriority::Background => WriteKind::Background,
         });
         let failed = |action| move |error| storage_error(action, &log_path(dir, segment), error);
-        let (is_empty, bytes) = (slices.is_empty(), AlignedSlice::total_len(&slices));
         // Also for an empty segment: its name preserves the end of a log whose other segments are deleted.
-        let mut file = self.0.open_files.segment_or_create(dir, segment).await?;
+        let mut file = self.segment_for_appends(dir, segment).await?;
+        if options.truncate_to_content {
+            dir.recycling.note_idle();
+        }
+        if dir.recycling.marked_file(segment).is_some() {
+            // A copy may replace the file meanwhile.
+            drop(file);
+            // Old bytes take too long to remove here.
+            let options = WriteOptions { truncate_to_content: false, ..options };
+            let write_durably = async |file: &EnvFile, slices| {
+                self.write_in_parts((file, running.as_ref()), position, slices, true, options).await
+            };
+            if Box::pin(self.write_marked(dir, &mut write, write_durably)).await? {
+                return Ok(());
+            }
+            file = self.0.open_files.segment_or_create(dir, segment).await?;
+        }
+        let slices = write.slices;
+        let (is_empty, bytes) = (slices.is_empty(), AlignedSlice::total_len(&slices));
         let truncates = options.truncate_to_content
             && (!is_empty || file.size().await.map_err(failed("get the size of"))? != end);
         if truncates || !is_empty {
@@ -73,8 +90,7 @@ impl Storage {
         if let Some(len) = allocate {
             let needed = position + bytes;
             // On a full disk, space is not reserved ahead: other partitions wait for it.
-            let wanted =
-                if self.0.disk_pressure.is_active(self.env().now()) { needed } else { len };
+            let wanted = if self.must_free_space() { needed } else { len };
             let reserved = reserve_space(&file, wanted, needed).await;
             reserved.map_err(failed("reserve space in"))?;
         }

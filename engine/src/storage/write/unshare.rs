@@ -76,7 +76,7 @@ impl Storage {
     }
 
     /// Makes sure that a file which no job has open has no other name, if it exists.
-    pub(super) async fn unshare(&self, path: &Path) -> Result<(), StorageError> {
+    pub(crate) async fn unshare(&self, path: &Path) -> Result<(), StorageError> {
         let file = none_if_missing(self.env().open(path, OpenMode::ReadOnly).await);
         let file = file.map_err(|error| read_error("open", path, error))?;
         if file.map_or(Ok(false), |file| is_shared(&file, || path.to_owned()))? {

@@ -86,6 +86,7 @@ const BROKER: &[(&[&str], &[Test])] = &[
             ),
         ],
     ),
+    (&["millrace.segment.recycle.ms"], &[("tools/interop/checks/recycling.py", "turned_off")]),
     (&["millrace.io.backend"], &[("tools/interop/checks/io_backends.py", "choice")]),
     (
         &["millrace.validate.records"],

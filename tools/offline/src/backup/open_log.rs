@@ -37,7 +37,7 @@ pub(super) struct OpenLog {
 /// Whether what was read from an [`OpenLog`] can be used.
 pub(super) enum Fate {
     Intact,
-    /// Retention has deleted the segments before this offset. It truncates their files step by step, even while they are open.
+    /// Retention has deleted the segments before this offset. It truncates or recycles their files, even while they are open.
     DeletedBefore(Offset),
     /// The log was truncated, moved or deleted.
     Spoilt,

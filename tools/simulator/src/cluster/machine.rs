@@ -524,6 +524,8 @@ impl Machine {
 fn shrink_settings(settings: EngineSettings, machine: &Machine, rng: &Rng) -> EngineSettings {
     let topic_defaults = TopicConfig {
         segment_bytes: 60_000,
+        // Short enough that segments are recycled.
+        file_delete_delay_ms: 20,
         retention_ms: -1,
         has_store: machine.has_store.get(),
         tiering_roll_ms: tiering::ROLL_MS,

@@ -54,6 +54,9 @@ pub struct StartArgs {
     /// The controller of started clusters [default: that of the brokers]. Kafka's needs a JDK 17 and Maven.
     #[arg(long, value_name = "KIND")]
     controller: Option<ControllerKind>,
+    /// Add this time to each round trip between the brokers of started clusters, with a proxy. 0ms shows the cost of the proxy.
+    #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
+    replication_delay: Option<Duration>,
     /// Directory with the libraries of another version of Apache Kafka, for its nodes in clusters.
     #[arg(long, value_name = "DIR")]
     cluster_libraries: Option<PathBuf>,
@@ -451,7 +454,9 @@ impl StartArgs {
         let (_, controller, _) = self.nodes_of(controller)?;
         terminal::print_line(&format!("starting {brokers} brokers of {label}"));
         let (directory, core) = (directory.to_owned(), self.broker_core);
-        ClusterSpec { label, broker, controller, overrides, directory, core }.start(brokers)
+        let delay = self.replication_delay;
+        let label = label + &delay.map(|it| format!(", {it:?} apart")).unwrap_or_default();
+        ClusterSpec { label, broker, controller, overrides, directory, core, delay }.start(brokers)
     }
 
     /// How to start three voters of a target.
@@ -459,7 +464,7 @@ impl StartArgs {
         let (label, broker, overrides) = self.nodes_of(target)?;
         let directory = self.data_dir.join(format!("quorum-{}", std::process::id()));
         let (controller, core) = (broker.clone(), self.broker_core);
-        Ok(ClusterSpec { label, broker, controller, overrides, directory, core })
+        Ok(ClusterSpec { label, broker, controller, overrides, directory, core, delay: None })
     }
 
     /// The name, the program and the settings of the nodes of a cluster.

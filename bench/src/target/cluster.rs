@@ -6,18 +6,21 @@ use std::fs;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use super::broker::{BrokerProcess, StartOptions};
-use super::kafka;
 use super::start_error::{StartError, io_error};
+use super::{delay, kafka};
 
 /// Where to look for free ports. They are not ephemeral, so no client takes them meanwhile.
 const PORTS: std::ops::Range<u16> = 20_000..30_000;
 const CONTROLLER_PORT_OFFSET: u16 = 100;
+const REPLICATION_PORT_OFFSET: u16 = 200;
 /// The distance between the default ports, 9092 and 9644.
 const ADMIN_PORT_OFFSET: u16 = 552;
-/// Distances from the port of the first broker to those of the other brokers, the controller, and the admin ports.
-const PORT_OFFSETS: [u16; 3] = [0, CONTROLLER_PORT_OFFSET, ADMIN_PORT_OFFSET];
+/// Distances from the port of the first broker to those of the other brokers, the controller, the listeners for followers, and the admin ports.
+const PORT_OFFSETS: [u16; 4] =
+    [0, CONTROLLER_PORT_OFFSET, REPLICATION_PORT_OFFSET, ADMIN_PORT_OFFSET];
 const CONTROLLER_ID: i32 = 101;
 /// The controller has little to do, and should leave the processors to the brokers.
 const CONTROLLER_JVM_OPTIONS: [&str; 3] =
@@ -41,6 +44,8 @@ pub struct ClusterSpec {
     /// Created at the start and removed at the end.
     pub directory: PathBuf,
     pub core: Option<usize>,
+    /// Added to each round trip between brokers that are not controllers.
+    pub delay: Option<Duration>,
 }
 
 impl ClusterSpec {
@@ -69,6 +74,9 @@ impl ClusterSpec {
         let product = if is_controller { &self.controller } else { &self.broker };
         let mut text =
             format!("log.dirs={}\n{}", log_dir.display(), layout.properties(id, product));
+        if let Some(delay) = self.delay.filter(|_| !is_controller) {
+            text += &layout.start_delayed_listener(id, delay)?;
+        }
         for (name, value) in &self.overrides {
             text += &format!("{name}={value}\n");
         }
@@ -127,6 +135,19 @@ impl Layout {
 
     fn address(&self, offset: u16, index: i32) -> String {
         format!("127.0.0.1:{}", i32::from(self.port + offset) + index)
+    }
+
+    /// Starts a proxy through which the other brokers reach this one. Returns the settings that this overrides.
+    fn start_delayed_listener(&self, id: i32, delay: Duration) -> Result<String, StartError> {
+        let (broker, listener) = (self.broker(id), self.address(REPLICATION_PORT_OFFSET, id - 1));
+        let proxy = delay::start(listener.clone(), delay, |_| true)
+            .map_err(io_error("cannot start a proxy"))?;
+        Ok(format!(
+            "listeners=PLAINTEXT://{broker},REPLICATION://{listener}\n\
+             advertised.listeners=PLAINTEXT://{broker},REPLICATION://{proxy}\n\
+             listener.security.protocol.map=PLAINTEXT:PLAINTEXT,REPLICATION:PLAINTEXT,CONTROLLER:PLAINTEXT\n\
+             inter.broker.listener.name=REPLICATION\n"
+        ))
     }
 
     fn properties(&self, id: i32, product: &Product) -> String {

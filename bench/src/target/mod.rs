@@ -5,6 +5,7 @@ pub mod broker;
 pub mod cluster;
 mod control_group;
 pub mod credentials;
+pub mod delay;
 pub mod disk_limit;
 pub mod durability;
 pub mod filesystem;

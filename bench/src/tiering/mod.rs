@@ -1,6 +1,5 @@
 //! The speed of tiered storage, against an S3 server on loopback.
 
-mod delay;
 pub mod plan;
 pub mod reads;
 pub mod remote_topic;

@@ -11,7 +11,6 @@ use millrace_protocol::messages::list_offsets::{
     ListOffsetsRequest, ListOffsetsRequestPartition, ListOffsetsRequestTopic,
 };
 
-use super::delay;
 use super::plan::Plan;
 use super::s3_server::S3Server;
 use super::wait::wait_for;
@@ -26,6 +25,7 @@ use crate::session::SessionError;
 use crate::stages::http;
 use crate::stages::poller::ADMIN_LISTENER_SETTING;
 use crate::target::broker::BrokerProcess;
+use crate::target::delay;
 use crate::target::start_error::{StartError, io_error};
 use crate::terminal;
 use crate::units::parse::Rate;
@@ -48,7 +48,7 @@ impl RemoteTopic {
     pub fn create(plan: &Plan) -> Result<Self, CommandError> {
         terminal::print_line("writing and uploading the remote records");
         let store = plan.start_store()?;
-        let endpoint = delay::start(store.address.clone(), plan.delay)
+        let endpoint = delay::start(store.address.clone(), plan.delay, delay::begins_http_request)
             .map_err(io_error("cannot start the proxy"))?;
         let running = plan.start_broker(Some(&endpoint))?;
         let segment_bytes = plan.backlog / 4;

@@ -183,7 +183,7 @@ impl Driver {
         self.client.signals().activity.set_awaited_jobs(self.client.shard(), None);
         ShardShutdown {
             shard: self.client.shard(),
-            is_clean: self.shard.is_clean(),
+            is_clean: self.shard.is_clean() && !self.storage.has_sealed_old_bytes(),
             end_offsets: self.shard.log_end_offsets(),
             high_watermarks: self.shard.high_watermarks(),
             log_start_offsets: self.shard.log_start_offsets(),

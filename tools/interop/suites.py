@@ -37,7 +37,7 @@ CLUSTERS = "cluster:|controllers:|differential:|many shards:"
 GATE_PARTS = {"gate-clusters": CLUSTERS, "gate-others": f"(?!{CLUSTERS})"}
 # The parts of the checks with `long=True`.
 LONG_PARTS = {
-    "disks": "full disk|I/O backend|(many )?partitions|backup:|compaction:",
+    "disks": "full disk|I/O backend|(many )?partitions|backup:|compaction:|recycling:",
     "clusters": f"{CLUSTERS}|security:",
     "applications": "exactly once:|transactions:|streams groups:|bench:",
     "queues": "share groups",

@@ -3,6 +3,7 @@
 //! Old bytes can look like the next batch, and records can look like a mark. So marks are signed with a key that no client knows.
 
 use std::hash::Hasher;
+use std::ops::Range;
 
 use millrace_formats::record::layout::{BATCH_LENGTH, HEADER_BYTES, PREFIX_BYTES};
 use millrace_formats::types::Offset;
@@ -55,6 +56,19 @@ impl EndMark {
     #[must_use]
     pub const fn settled(end: u64) -> Self {
         Self { flushed: end, end, end_offset: -1, headers: 0 }
+    }
+
+    /// Whether the write has certainly completed, so that a wrong header in it is corrupt rather than old. That holds if its records
+    /// were durable although the write-ahead log lacks them. `redo` are the positions of the segment in that log.
+    pub fn was_flushed(
+        self,
+        redo: impl Iterator<Item = Range<u64>>,
+        recovery_point: Option<Offset>,
+    ) -> bool {
+        match redo.filter(|range| range.end >= self.end).map(|range| range.start).min() {
+            Some(start) => start >= self.end,
+            None => recovery_point.is_some_and(|point| point >= self.end_offset),
+        }
     }
 
     /// The bytes of the mark at this position of its file.
@@ -142,6 +156,20 @@ mod tests {
             changed[at] ^= 1;
             assert_eq!(EndMark::decode(&changed, KEY, 4_096), None);
             assert_eq!(EndMark::decode(&bytes[..at], KEY, 4_096), None);
+        }
+    }
+
+    #[test]
+    fn write_was_flushed_only_if_nothing_else_made_its_records_durable() {
+        let mark = EndMark { flushed: 10, end: 900, end_offset: 3, headers: 5 };
+        for (redo, point, expected) in [
+            (10..500, 2, false),
+            (10..500, 3, true),
+            (500..900, 3, false),
+            (500..950, 4, false),
+            (900..950, 0, true),
+        ] {
+            assert_eq!(mark.was_flushed([0..10, redo].into_iter(), Some(point)), expected);
         }
     }
 

@@ -119,6 +119,7 @@ struct Inner {
     wal_position: Cell<u64>,
     segment_bytes: Cell<u64>,
     recycled_segments: Cell<u64>,
+    has_sealed_old_bytes: Cell<bool>,
     is_stopping: Cell<bool>,
 }
 
@@ -187,6 +188,7 @@ impl Storage {
             wal_position: Cell::new(u64::MAX),
             segment_bytes: Cell::new(0),
             recycled_segments: Cell::new(0),
+            has_sealed_old_bytes: Cell::new(false),
             is_stopping: Cell::new(false),
         }))
     }

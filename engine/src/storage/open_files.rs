@@ -35,6 +35,8 @@ pub struct OpenFiles {
     cache: Rc<RefCell<LruCache<FileKey, EnvFile>>>,
     /// Counts evictions of segments. A file that was being opened during one may have been replaced, and must not be cached.
     evictions: Cell<u64>,
+    /// Counts those of them after which appends continue in a copy.
+    replacements: Cell<u64>,
     /// Segments with writes that were not flushed, whether or not they are still open.
     unflushed: RefCell<BTreeSet<(u64, Offset)>>,
 }
@@ -49,7 +51,13 @@ impl OpenFiles {
                 cache.borrow_mut().remove_range(..=FileKey::Segment(u64::MAX, Offset::MAX));
             }
         });
-        Self { env, cache, evictions: Cell::new(0), unflushed: RefCell::default() }
+        Self {
+            env,
+            cache,
+            evictions: Cell::new(0),
+            replacements: Cell::new(0),
+            unflushed: RefCell::default(),
+        }
     }
 
     /// Notes that a segment is written without a flush.
@@ -134,11 +142,8 @@ impl OpenFiles {
             return Ok(file);
         }
         let path = log_path(dir, base);
-        match self.env.open(&path, OpenMode::ReadWrite).await {
-            Ok(file) => {
-                self.insert(key, &file);
-                return Ok(file);
-            }
+        match self.open_current(key, &path).await {
+            Ok(file) => return Ok(file),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(storage_error("open", &path, error)),
         }
@@ -156,10 +161,19 @@ impl OpenFiles {
             self.evict_segment(dir, base);
             return Err(storage_error("flush directory", &dir.path, error));
         }
-        let opened = self.env.open(&path, OpenMode::ReadWrite).await;
-        let file = opened.map_err(|error| storage_error("open", &path, error))?;
-        self.insert(key, &file);
-        Ok(file)
+        self.open_current(key, &path).await.map_err(|error| storage_error("open", &path, error))
+    }
+
+    /// Opens and caches a segment for writes, which must not go to a file that was replaced while it was being opened.
+    async fn open_current(&self, key: FileKey, path: &Path) -> io::Result<EnvFile> {
+        loop {
+            let replacements = self.replacements.get();
+            let file = self.env.open(path, OpenMode::ReadWrite).await?;
+            if self.replacements.get() == replacements {
+                self.insert(key, &file);
+                return Ok(file);
+            }
+        }
     }
 
     /// Like [`OpenFiles::segment_or_create`], for a job that flushes the whole file system before the name has to be durable.
@@ -172,7 +186,7 @@ impl OpenFiles {
         if let Some(file) = self.cached(key) {
             return Ok(file);
         }
-        let opened = none_if_missing(self.env.open(&path, OpenMode::ReadWrite).await);
+        let opened = none_if_missing(self.open_current(key, &path).await);
         let file = match opened.map_err(|error| storage_error("open", &path, error))? {
             Some(file) => file,
             None => {
@@ -210,6 +224,11 @@ impl OpenFiles {
     pub fn evict_segment(&self, dir: &PartitionDir, base: Offset) {
         self.evictions.update(|count| count + 1);
         self.cache.borrow_mut().remove(&FileKey::Segment(dir.incarnation, base));
+    }
+
+    pub fn evict_copied_segment(&self, dir: &PartitionDir, base: Offset) {
+        self.replacements.update(|count| count + 1);
+        self.evict_segment(dir, base);
     }
 
     pub fn evict_dir(&self, dir: &PartitionDir) {

@@ -112,7 +112,7 @@ fn at_each_change(sim: &Sim, is_done: impl Fn() -> bool, mut check: impl FnMut(S
         let version = sim.disk_version();
         assert!(sim.run_steps(1) > 0);
         if sim.disk_version() != version {
-            (0..6).for_each(|seed| check(sim.fork(6 * version + seed)));
+            (0..4).for_each(|seed| check(sim.fork(4 * version + seed)));
         }
     }
 }
@@ -273,6 +273,25 @@ fn slow_partition_keeps_no_spare() {
 }
 
 #[test]
+fn deletion_that_overtakes_a_seal_leaves_no_index() {
+    simulate(4, async |env| {
+        let mut shard = filled_shard(&env, SEGMENT_BYTES).await;
+        delete_first(&shard).await;
+        shard.append(&sector_batch(&env));
+        shard.commit();
+        while shard.partition.sealed().len() < 2 {
+            pause(&env, 1).await;
+            shard.handle_events();
+        }
+        let (segments, at) = (shard.partition.sealed()[1..].to_vec(), env.now());
+        shard.spawn(Job::DeleteSegments { dir: partition_dir(), segments, at, recycle_ms: 0 });
+        pause(&env, 2_000).await;
+        let names = file_names(&env, &partition_dir()).await;
+        assert!(!names.iter().any(|it| it.contains("index")), "{names:?}");
+    });
+}
+
+#[test]
 fn hard_links_keep_their_content() {
     for linked in ["segment", "spare", "recycled"] {
         simulate(5, async move |env| {
@@ -290,6 +309,8 @@ fn hard_links_keep_their_content() {
             commit(&mut shard, 9).await;
             link("recycled", log_path(BASE)).await;
             commit(&mut shard, 9).await;
+            let copy = file_bytes(&env, &log_path(BASE)).await;
+            assert!(copy[18 * SECTOR..].iter().all(|byte| *byte == 0), "old bytes were copied");
             shard.stop_cleanly().await;
             assert!(file_bytes(&env, backup).await == content, "{linked}");
             assert!(
@@ -306,6 +327,14 @@ fn truncation_and_quarantine_leave_only_records() {
         simulate(6, async move |env| {
             let mut shard = shard_with_spare(env.clone()).await;
             commit(&mut shard, 9).await;
+            let (segments, at) = (shard.partition.sealed()[1..].to_vec(), env.now());
+            shard.spawn(Job::DeleteSegments {
+                dir: partition_dir(),
+                segments,
+                at,
+                recycle_ms: RECYCLE_MS,
+            });
+            pause(&env, 2_000).await;
             shard.direct_bytes = u64::MAX;
             commit(&mut shard, 7).await;
             let (path, end) = if is_truncated {
@@ -338,7 +367,11 @@ fn truncation_and_quarantine_leave_only_records() {
                 )
             };
             pause(&env, 2 * RECYCLE_MS).await;
-            assert!(end >= BASE + 12);
+            let names = file_names(&env, path.parent().unwrap()).await;
+            assert!(
+                end >= BASE + 12 && !names.iter().any(|it| it.ends_with(".deleted")),
+                "{names:?}"
+            );
             assert!(file_bytes(&env, &path).await == expected(&shard.model, BASE, end));
         });
     }

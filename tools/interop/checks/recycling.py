@@ -1,8 +1,10 @@
 """Segments that overwrite the files of deleted ones. Deleted records must reach no client, no backup and no Apache Kafka."""
 
 import contextlib
+import shutil
 import signal
 import subprocess
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -89,39 +91,76 @@ def crash_and_back_up(context: Context, log: Log) -> None:
     out = tools(context, "verify", "--deep", data, code=0)
     expect("incomplete write" not in out, f"verify sees the old bytes: {out}")
     tools(context, "repair", data, code=0)
-    # A backup copies everything after a corrupt batch.
-    subprocess.run(["cp", "-a", data, context.work / "corrupt"], check=True)
-    with open(context.work / "corrupt" / log.path.name / log.active().name, "r+b") as file:
-        file.write(bytes(8))
-    subprocess.run([context.target.binary.with_name("millrace-tools"), "backup", context.work / "corrupt", "--to", f"{backup}-corrupt"],
-                   check=False, capture_output=True)
     tools(context, "backup", data, "--to", backup, code=0)
-    copies = list(context.work.glob(f"backup*/*/{log.path.name}/{log.active().name}"))
-    expect(len(copies) == 2 and not any(map(log.has_deleted_records, copies)), f"deleted records are in one of {copies}")
+    copies = list(context.work.glob(f"backup/*/{log.path.name}/{log.active().name}"))
+    expect(len(copies) == 1 and not any(map(log.has_deleted_records, copies)), f"deleted records are in one of {copies}")
     log.expect_served_by(restored(context, backup))
     log.expect_served_by(log.broker)
-    expect(not any(map(log.has_deleted_records, log.path.iterdir())), "deleted records have survived the restart")
+    expect(not any(map(log.has_deleted_records, log.path.glob("*.log"))), "deleted records have survived the restart")
 
 
-@check("recycling: deleted records reach neither a recovery, nor a backup, nor Apache Kafka", needs=("venv", "loop", "jars"), **OPTIONS)
+@check("recycling: deleted records reach neither a recovery nor a backup", needs=("venv", "loop"), **OPTIONS)
 def old_bytes(context: Context) -> None:
     with running(context, "ext4", {}) as log:
         crash_and_back_up(context, log)
+
+
+@check("recycling: the same on xfs, and Apache Kafka takes the partition back", needs=("venv", "loop", "jars"), long=True, **OPTIONS)
+def back_to_kafka(context: Context) -> None:
+    with running(context, "xfs", {}) as log:
+        crash_and_back_up(context, log)
         with log.broker:
             log.recycle()
-        log.expect_served_by(Kafka(context.work, "kafka", {"log.dirs": log.path.parent}))
+        kafka = context.broker = Kafka(context.work, "kafka")
+        with kafka:
+            confluent.create(context, TOPIC)
+            confluent.wait_for_log(context, TOPIC)
+        replica = kafka.data / log.path.name
+        shutil.copy(replica / "partition.metadata", log.path)
+        shutil.rmtree(replica)
+        shutil.copytree(log.path, replica)
+        log.expect_served_by(kafka)
+
+
+@check("recycling: repair and backup see a corrupt last write, but no old bytes", needs=("venv", "loop"), **OPTIONS)
+def corrupt_header(context: Context) -> None:
+    with running(context, "ext4", {"log.flush.offset.checkpoint.interval.ms": 1000}) as log:
+        log.recycle()
+        data, backup = log.path.parent, context.work / "backup"
+        confluent.until(lambda: any(f" {log.end}\n" in it.read_text() for it in data.glob("millrace-recovery-points-*[0-9]")),
+                        "no recovery point is written")
+        log.broker.kill()
+        content = log.active().read_bytes()
+        with open(log.active(), "r+b") as file:
+            # This is in the header of the last batch.
+            file.seek(content.index(value(log.end - 1)) - 30)
+            file.write(b"corrupt")
+        tools(context, "backup", data, "--to", backup, code=1)
+        [copy] = backup.glob(f"*/{log.path.name}/{log.active().name}")
+        expect(value(log.end - 1) in copy.read_bytes() and not log.has_deleted_records(copy), "the backup has the wrong bytes")
+        out = tools(context, "repair", data, code=1)
+        expect(f"offsets {log.end - 1}.." in out, f"repair does not report only the last batch: {out}")
+
+
+@check("recycling: it continues beside a slow scrub", needs=("venv", "loop"), **OPTIONS)
+def beside_scrub(context: Context) -> None:
+    with running(context, "ext4", {"millrace.scrub.interval.ms": 100, "millrace.scrub.bytes.per.second": 65_536}) as log:
+        log.append(2 * SEGMENT_RECORDS)
+        time.sleep(2)
+        log.recycle()
 
 
 @check("recycling: a slow backup does not copy the new content of a deleted segment", needs=("venv", "loop"), **OPTIONS)
 def during_backup(context: Context) -> None:
     with running(context, "ext4", {}) as log:
-        log.append(6 * SEGMENT_RECORDS)
+        log.append(12 * SEGMENT_RECORDS)
         backup = context.work / "backup"
-        command = [context.target.binary.with_name("millrace-tools"), "backup", log.path.parent, "--to", backup, "--max-rate", "1"]
+        command = [context.target.binary.with_name("millrace-tools"), "backup", log.path.parent, "--to", backup, "--max-rate", "8"]
         with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
-            confluent.until(lambda: list(backup.glob(f"*/{log.path.name}/*.log")), "the backup does not reach the partition")
+            confluent.until(lambda: list(backup.glob(f"*/{log.path.name}/*.log")), "the backup does not reach the partition", 120)
             process.send_signal(signal.SIGSTOP)
             try:
+                log.append(5 * SEGMENT_RECORDS)
                 log.recycle()
                 log.append(5 * SEGMENT_RECORDS)
             finally:

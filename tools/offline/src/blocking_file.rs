@@ -3,6 +3,7 @@
 use std::fs;
 use std::future::Future;
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::pin::pin;
@@ -11,9 +12,9 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use millrace_base::Few;
-use millrace_engine::log::end_mark::{MARK_KEY, MarkKey};
+use millrace_engine::log::end_mark::{EndMark, MARK_KEY, MarkKey};
 use millrace_engine::storage::recycling::old_bytes::find_marked_end;
-use millrace_formats::types::TimestampMs;
+use millrace_formats::types::{Offset, TimestampMs};
 use millrace_io::File;
 use millrace_io::memory::AlignedSlice;
 
@@ -29,6 +30,7 @@ pub(crate) struct BlockingFile {
     pub file: Arc<fs::File>,
     pub path: Arc<Path>,
     pub bytes: u64,
+    mark: Option<EndMark>,
 }
 
 impl BlockingFile {
@@ -37,8 +39,12 @@ impl BlockingFile {
     }
 
     pub(crate) fn new(file: fs::File, path: &Path) -> io::Result<Self> {
-        let mut it =
-            Self { bytes: file.metadata()?.len(), file: Arc::new(file), path: path.into() };
+        let mut it = Self {
+            bytes: file.metadata()?.len(),
+            file: Arc::new(file),
+            path: path.into(),
+            mark: None,
+        };
         let key_path = path.with_file_name(MARK_KEY);
         let key = match fs::read(&key_path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
@@ -48,14 +54,24 @@ impl BlockingFile {
         // A running broker may be writing the mark, or moving it.
         let mut misses = 0;
         while misses < MARK_READS {
-            if let Some((_, bytes)) = block_on(find_marked_end(&it, it.bytes, key))? {
-                return Ok(Self { bytes, ..it });
+            if let Some((mark, bytes)) = block_on(find_marked_end(&it, it.bytes, key))? {
+                return Ok(Self { bytes, mark: Some(mark), ..it });
             }
             let bytes = it.file.metadata()?.len().min(it.bytes);
             misses += usize::from(bytes == it.bytes);
             it.bytes = bytes;
         }
         Ok(it)
+    }
+
+    /// Includes a last write with a corrupt header, as recovery does. See [`EndMark::was_flushed`].
+    pub(crate) fn with_flushed_write(
+        self,
+        redo: impl Iterator<Item = Range<u64>>,
+        recovery_point: Option<Offset>,
+    ) -> Self {
+        let flushed = self.mark.filter(|mark| mark.was_flushed(redo, recovery_point));
+        Self { bytes: flushed.map_or(self.bytes, |mark| mark.end), ..self }
     }
 }
 

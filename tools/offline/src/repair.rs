@@ -6,6 +6,7 @@ mod abort_markers;
 mod generation;
 mod missing;
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, Write};
@@ -79,10 +80,8 @@ pub fn repair_with_seed(
         let redo = files.id().and_then(|id| redo.get(&id));
         let point =
             if files.belongs_to_quorum() { after_corruption(files)? } else { points.get(files) };
-        let mut surveyed = find_corruption(files, image.as_deref(), point)?;
-        for found in &mut surveyed {
-            ignore_tail_in_wal(found, files, redo.map(Vec::as_slice).unwrap_or_default())?;
-        }
+        let logged = redo.map(Vec::as_slice).unwrap_or_default();
+        let surveyed = find_corruption(files, image.as_deref(), logged, point)?;
         let corrupt: Vec<_> =
             surveyed.iter().filter(|found| !found.corrupt_ranges.is_empty()).collect();
         for found in &corrupt {
@@ -155,13 +154,7 @@ fn has_lost_end_with_wal(dir: &LogDirectory, segments: &[SegmentReport]) -> bool
 }
 
 /// After a crash, it is normal that a segment ends before the recovery point and the write-ahead log continues it.
-fn ignore_tail_in_wal(
-    found: &mut SegmentReport,
-    files: &PartitionFiles,
-    redo: &[RedoRecord],
-) -> io::Result<()> {
-    let path = files.file_path(found.base_offset, FileKind::Log);
-    let file_bytes = SegmentReader::open(&path)?.file_bytes();
+fn ignore_tail_in_wal(found: &mut SegmentReport, file_bytes: u64, redo: &[RedoRecord]) {
     found.corrupt_ranges.retain(|range| {
         let continues = |record: &RedoRecord| {
             record.segment == found.base_offset
@@ -169,7 +162,6 @@ fn ignore_tail_in_wal(
         };
         range.end_position < file_bytes || !redo.iter().any(continues)
     });
-    Ok(())
 }
 
 /// Removes the segment checkpoints. They describe the old content of segments, and the broker would
@@ -205,16 +197,24 @@ fn remove_if_present(path: &Path) -> io::Result<()> {
 fn find_corruption(
     files: &PartitionFiles,
     image: Option<&MetadataImage>,
+    redo: &[RedoRecord],
     point: Option<Offset>,
 ) -> io::Result<Vec<SegmentReport>> {
-    let mut segments = Vec::new();
+    let (mut segments, mut sizes) = (Vec::new(), BTreeMap::new());
     for &base_offset in files.segments.keys() {
         let path = files.file_path(base_offset, FileKind::Log);
-        let file = BlockingFile::open(&path)?;
+        let logged =
+            redo.iter().filter(|it| it.segment == base_offset).map(|it| it.position..it.end());
+        let file = BlockingFile::open(&path)?.with_flushed_write(logged, point);
+        sizes.insert(base_offset, file.bytes);
         segments.push(SegmentFile { base_offset, path, file });
     }
     let surveyed = block_on(check_segments(segments, gaps_end(image, files), point));
-    surveyed.map_err(|failure| io::Error::other(failure.to_string()))
+    let mut surveyed = surveyed.map_err(|failure| io::Error::other(failure.to_string()))?;
+    for found in &mut surveyed {
+        ignore_tail_in_wal(found, sizes.get(&found.base_offset).copied().unwrap_or_default(), redo);
+    }
+    Ok(surveyed)
 }
 
 /// A controller's log has no recovery point. An intact batch after a corrupt one in its last segment counts as flushed.

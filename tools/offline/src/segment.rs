@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::SystemTime;
@@ -103,6 +104,15 @@ impl SegmentReader {
         Self { file: None }
     }
 
+    /// See [`BlockingFile::with_flushed_write`].
+    pub(crate) fn with_flushed_write(
+        &self,
+        redo: impl Iterator<Item = Range<u64>>,
+        recovery_point: Option<Offset>,
+    ) -> Self {
+        Self { file: self.file.clone().map(|file| file.with_flushed_write(redo, recovery_point)) }
+    }
+
     pub(crate) fn file_bytes(&self) -> u64 {
         self.file.as_ref().map_or(0, |file| file.bytes)
     }
@@ -113,7 +123,7 @@ impl SegmentReader {
 
     /// Whether the file has lost its name since it was opened, and has been truncated or may have been recycled.
     pub(crate) fn is_being_removed(&self) -> io::Result<bool> {
-        let Some(BlockingFile { file, path, bytes }) = &self.file else { return Ok(false) };
+        let Some(BlockingFile { file, path, bytes, .. }) = &self.file else { return Ok(false) };
         let now = file.metadata()?;
         Ok(now.nlink() == 0 && now.len() < *bytes
             || !path.try_exists()? && path.with_file_name(MARK_KEY).try_exists()?)

@@ -2,7 +2,6 @@
 //! indexes and producer snapshots with the log.
 
 use std::path::Path;
-use std::rc::Rc;
 use std::sync::Arc;
 
 use millrace_base::limits::BATCH_BYTES_MAX;
@@ -56,7 +55,10 @@ impl<'a> Scrub<'a> {
             for segment in &log.segments {
                 // Acquired for each segment anew, because removing the partition waits for the guard.
                 let Some(dir) = self.acquire_dir(&log.dir, *incarnation) else { break };
-                if let Err(error) = self.scrub_segment(&dir, &log, segment).await
+                dir.scrubbed.set(Some(segment.base_offset));
+                let result = self.scrub_segment(&dir, &log, segment).await;
+                dir.scrubbed.set(None);
+                if let Err(error) = result
                     && !dir.is_removed()
                 {
                     tracing::error!(%error, "cannot scrub a segment");
@@ -83,7 +85,6 @@ impl<'a> Scrub<'a> {
         if dir.sealed_files.current(base).is_some_and(|current| current != *segment) {
             return Ok(());
         }
-        let _reads = Rc::clone(&dir.long_reads);
         let Some(file) = self.storage.0.open_files.segment(dir, base).await? else {
             self.storage.0.corrupt_ranges.mark_damaged(dir, base);
             return Ok(());

@@ -96,6 +96,10 @@ impl Storage {
                 .map_err(|error| error.to_string()),
             None => Err("an index file is missing".to_owned()),
         };
+        // It may have been rebuilt meanwhile.
+        if let Some(index) = self.0.index_cache.entries.borrow_mut().get(&key) {
+            return Ok(index);
+        }
         let index = match loaded {
             Ok(index) => Some(index),
             Err(reason) => {

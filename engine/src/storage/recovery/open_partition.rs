@@ -484,8 +484,17 @@ async fn remove_stale_files(
     dir: &PartitionDir,
     listing: &DirListing,
 ) -> Result<(), StorageError> {
+    let mut spares = BTreeSet::new();
     for name in &listing.stale_files {
-        remove_file(storage, dir, name).await?;
+        match LogFileName::parse(name).filter(|_| listing.has_mark_key) {
+            Some(LogFileName { offset, kind: FileKind::Log, state: FileState::Deleted }) => {
+                spares.insert(offset);
+            }
+            _ => remove_file(storage, dir, name).await?,
+        }
+    }
+    if !spares.is_empty() {
+        storage.discard_spares(dir, &spares);
     }
     for file in listing.index_files.iter().filter(|file| !listing.segments.contains(&file.offset)) {
         remove_file(storage, dir, &file.to_string()).await?;

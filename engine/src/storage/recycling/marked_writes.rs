@@ -12,7 +12,7 @@ use millrace_io::{EnvFile, File};
 
 use super::state::MarkedFile;
 use crate::log::end_mark::{EndMark, HeaderSignature};
-use crate::partition::commit::SegmentWrite;
+use crate::partition::commit::{Seal, SegmentWrite};
 use crate::shard::event::StorageError;
 use crate::storage::open_files::log_path;
 use crate::storage::scheduler::partition_dirs::PartitionDir;
@@ -88,19 +88,28 @@ impl Storage {
         Ok(true)
     }
 
-    /// Removes the old bytes of a segment at once, if it has any.
-    pub(crate) async fn unmark(
-        &self,
-        dir: &PartitionDir,
-        base: Offset,
-    ) -> Result<(), StorageError> {
-        if dir.recycling.marked_file(base).is_some() {
-            self.shrink_marked_by(dir, base, u64::MAX).await?;
+    /// Removes the old bytes of a segment that is being sealed, if it has any.
+    pub(crate) async fn unmark(&self, dir: &PartitionDir, seal: &Seal) -> Result<(), StorageError> {
+        if dir.recycling.marked_file(seal.segment).is_none() {
+            return Ok(());
         }
-        Ok(())
+        let result = self.shrink_marked_by(dir, seal.segment, u64::MAX).await;
+        if result.is_err() {
+            self.0.has_sealed_old_bytes.set(true);
+            // It is left to the next recovery, because the log cleaner may replace the file.
+            if !seal.is_active {
+                dir.recycling.forget_mark(seal.segment);
+            }
+        }
+        result.map(drop)
     }
 
-    /// The same in steps, between which appends continue.
+    /// Whether a seal could not remove old bytes, so that a shutdown is not clean.
+    pub(crate) fn has_sealed_old_bytes(&self) -> bool {
+        self.0.has_sealed_old_bytes.get()
+    }
+
+    /// Removes the old bytes of a segment in steps, between which appends continue.
     pub(super) async fn shrink_marked(
         &self,
         dir: &PartitionDir,
@@ -109,7 +118,7 @@ impl Storage {
         let is_over = || dir.is_removed() || self.is_stopping();
         let step = async || self.shrink_marked_by(dir, base, REMOVAL_STEP_BYTES.get()).await;
         self.free_in_steps(is_over, step).await?;
-        if is_over() { Ok(()) } else { self.unmark(dir, base).await }
+        if is_over() { Ok(()) } else { self.shrink_marked_by(dir, base, u64::MAX).await.map(drop) }
     }
 
     /// Removes up to this many old bytes. Returns whether some are left.
@@ -123,11 +132,6 @@ impl Storage {
         let _running = self.track_running();
         let _turn = dir.recycling.turn.acquire().await;
         let Some((file, marked)) = self.open_marked(dir, base).await? else { return Ok(false) };
-        // After a seal that failed, the log cleaner may have replaced the file.
-        if dir.sealed_files.current(base).is_some() {
-            dir.recycling.marked.borrow_mut().remove(&base);
-            return Ok(false);
-        }
         let mark_position = marked.mark_position.saturating_sub(bytes);
         if mark_position < padded(marked.end) {
             return cut_marked(dir, base, &file, marked).await.map(|()| false);
@@ -148,15 +152,14 @@ impl Storage {
         dir: &PartitionDir,
         base: Offset,
     ) -> Result<Option<(EnvFile, MarkedFile)>, StorageError> {
-        let Some(marked) = dir.recycling.marked_file(base) else { return Ok(None) };
-        let file = match self.0.open_files.segment(dir, base).await? {
-            Some(file) => self.unshared_segment(dir, base, file).await?,
-            None => None,
-        };
-        if file.is_none() {
-            dir.recycling.marked.borrow_mut().remove(&base);
+        if dir.recycling.marked_file(base).is_none() {
+            return Ok(None);
         }
-        Ok(file.map(|file| (file, marked)))
+        let Some(file) = self.0.open_files.segment(dir, base).await? else {
+            dir.recycling.forget_mark(base);
+            return Ok(None);
+        };
+        Ok(self.unshared_segment(dir, base, file).await?.zip(dir.recycling.marked_file(base)))
     }
 }
 
@@ -171,6 +174,6 @@ async fn cut_marked(
     file.truncate(marked.end).await.map_err(failed)?;
     // If the mark came back after a crash, it would hide later records.
     file.sync_data().await.map_err(failed)?;
-    dir.recycling.marked.borrow_mut().remove(&base);
+    dir.recycling.forget_mark(base);
     Ok(())
 }

@@ -41,14 +41,6 @@ pub async fn find_marked_end<F: File>(
     Ok(Some((mark, if signature.finish() == mark.headers { mark.end } else { mark.flushed })))
 }
 
-/// Whether the write of a mark has certainly completed, so that a wrong header in it is corrupt rather than old. That holds if its
-/// records were durable although the write-ahead log lacks them.
-fn was_flushed(mark: EndMark, redo: &[&RedoRecord], recovery_point: Option<Offset>) -> bool {
-    let was_durable = recovery_point.is_some_and(|point| point >= mark.end_offset)
-        || redo.iter().any(|record| record.position >= mark.end);
-    was_durable && !redo.iter().any(|it| it.position < mark.end && it.end() >= mark.end)
-}
-
 impl Storage {
     /// None if the directory has no usable key.
     pub(super) async fn read_mark_key(&self, dir: &Path) -> io::Result<Option<MarkKey>> {
@@ -74,9 +66,13 @@ impl Storage {
             };
             let found = find.await.map_err(|error| read_error("read", &path, error))?;
             let Some((mark, end)) = found else { continue };
-            let redo: Vec<_> = redo.iter().filter(|record| record.segment == base).collect();
-            let end = if was_flushed(mark, &redo, recovery_point) { mark.end } else { end };
-            self.unshare(&path).await?;
+            let redo = redo.iter().filter(|it| it.segment == base).map(|it| it.position..it.end());
+            let end = if mark.was_flushed(redo, recovery_point) { mark.end } else { end };
+            if end < mark.end {
+                tracing::info!(file = %path.display(), from = end, to = mark.end, end_offset = mark.end_offset,
+                    "discarding an incomplete write at the end of a recycled segment");
+            }
+            self.unshare(&path, end).await?;
             let cut = async {
                 let file = self.env().open(&path, OpenMode::ReadWrite).await?;
                 // The last write of a killed process could otherwise give way to old bytes when the mark is already gone.

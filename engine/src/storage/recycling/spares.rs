@@ -1,10 +1,9 @@
 //! Keeps the files of deleted segments as spares, and gives them to new segments or removes them in time.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
 
 use millrace_base::limits::{BLOCK_BYTES, RECYCLING_CHECK_MS};
 use millrace_formats::types::Offset;
@@ -35,7 +34,7 @@ impl Storage {
         let _turn = recycling.preparation.acquire().await;
         let now = self.env().now();
         if recycling.spares.borrow().len() >= recycling.filled_within(now, keep_ms)
-            || Rc::strong_count(&dir.long_reads) > 1
+            || dir.may_be_read(base)
             || self.must_free_space()
             || self.is_stopping()
             || dir.is_removed()
@@ -110,10 +109,22 @@ impl Storage {
                 drop(env.remove_file(&old_path).await);
             }
             env.open(path, OpenMode::CreateNew).await?;
-            recycling.marked.borrow_mut().remove(&base);
+            recycling.forget_mark(base);
             Ok(())
         };
         self.0.open_files.segment_or_else(dir, base, create).await
+    }
+
+    /// Removes the spares of an earlier incarnation in the background, because that can take long.
+    pub(crate) fn discard_spares(&self, dir: &PartitionDir, bases: &BTreeSet<Offset>) {
+        dir.recycling.last_overwritten.update(|last| last.max(bases.last().copied()));
+        let paths: Vec<_> = bases.iter().map(|base| spare_path(dir, *base)).collect();
+        let storage = self.clone();
+        self.env().spawn(async move {
+            for path in paths {
+                storage.remove_deleted_file(&path, || false).await;
+            }
+        });
     }
 
     /// Removes the old bytes of a partition when they are due. Returns when it has none, or at once if another job does this.

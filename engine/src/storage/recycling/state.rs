@@ -15,7 +15,7 @@ pub(crate) struct MarkedFile {
     pub(super) key: MarkKey,
     pub(super) mark_position: u64,
     /// The end of the flushed batches.
-    pub(super) end: u64,
+    pub end: u64,
     /// When its old bytes are removed.
     pub(super) deadline: Nanos,
 }
@@ -80,6 +80,10 @@ impl Recycling {
 
     pub(crate) fn marked_file(&self, base: Offset) -> Option<MarkedFile> {
         self.marked.borrow().get(&base).copied()
+    }
+
+    pub(crate) fn forget_mark(&self, base: Offset) {
+        self.marked.borrow_mut().remove(&base);
     }
 
     /// Leaves all files to the recovery that follows.

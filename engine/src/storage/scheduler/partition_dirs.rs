@@ -13,6 +13,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 
+use millrace_formats::types::Offset;
 use millrace_io::taken_names::TakenName;
 
 use crate::storage::recycling::state::Recycling;
@@ -31,6 +32,8 @@ pub struct PartitionDir {
     pub epoch_writer: LatestWinsQueue,
     /// Serializes deletions of segments. If a later one ran first, a crash could leave a gap in the log.
     pub segment_deletions: Semaphore,
+    /// Held while a segment is renamed for its deletion or replaced by a copy, and never while waiting for another job.
+    pub segment_names: Semaphore,
     /// Whether a deletion of segments has started and not finished.
     pub is_deleting_segments: Cell<bool>,
     /// Access to the files of sealed segments.
@@ -38,6 +41,8 @@ pub struct PartitionDir {
     pub transaction_indexes: TransactionIndexes,
     /// Cloned by jobs that read segments for so long that these may be deleted meanwhile.
     pub long_reads: Rc<()>,
+    /// The same for the one segment that the scrub reads.
+    pub scrubbed: Cell<Option<Offset>>,
     pub recycling: Recycling,
     guards: Cell<usize>,
     is_removed: Cell<bool>,
@@ -52,6 +57,11 @@ impl PartitionDir {
     #[must_use]
     pub fn is_removed(&self) -> bool {
         self.is_removed.get()
+    }
+
+    /// Whether a job may be reading a deleted segment, whose file must then stay unchanged.
+    pub fn may_be_read(&self, base: Offset) -> bool {
+        Rc::strong_count(&self.long_reads) > 1 || self.scrubbed.get() == Some(base)
     }
 
     fn wake(&self) {
@@ -184,6 +194,8 @@ impl DirTable {
             sealed_files: SealedFiles::default(),
             transaction_indexes: TransactionIndexes::default(),
             long_reads: Rc::default(),
+            scrubbed: Cell::default(),
+            segment_names: Semaphore::new(1),
             recycling: Recycling::default(),
             guards: Cell::new(0),
             is_removed: Cell::new(false),

@@ -2,7 +2,6 @@
 //! jobs may still read them.
 
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
 use std::sync::Arc;
 
 use futures_lite::future;
@@ -58,7 +57,7 @@ pub(crate) async fn delete_segments(
     }
     // What was read from a truncated file would look corrupt.
     drop(dir.sealed_files.lock().await);
-    let is_read = Rc::strong_count(&dir.long_reads) > 1;
+    let is_read = segments.iter().any(|segment| dir.may_be_read(segment.base_offset));
     for segment in segments {
         if let Some(spare) = storage.keep_as_spare(&dir, segment.base_offset, recycle_ms).await {
             renamed.retain(|path| *path != spare);
@@ -75,7 +74,7 @@ pub(crate) async fn delete_segments(
 }
 
 /// Renames the files of a segment, durably. Segments are renamed one by one, oldest first, and the log before its other
-/// files, so that a crash leaves a log without holes. Returns the new paths.
+/// files, so that a crash leaves a log without holes. Returns the paths to remove.
 async fn rename_segment(
     storage: &Storage,
     dir: &DirGuard,
@@ -84,6 +83,7 @@ async fn rename_segment(
     let env = storage.env();
     let mut renamed = Vec::new();
     dir.transaction_indexes.delete_before(segment.next_offset);
+    let turn = dir.segment_names.acquire().await;
     for kind in FileKind::ALL {
         let live = LogFileName::live(segment.base_offset, kind);
         let deleted = LogFileName { state: FileState::Deleted, ..live };
@@ -91,6 +91,10 @@ async fn rename_segment(
         let to = dir.path.join(deleted.to_string());
         match none_if_missing(env.rename(&from, &to).await) {
             Ok(Some(())) => renamed.push(to),
+            // A seal that is still running may create it.
+            Ok(None) if matches!(kind, FileKind::OffsetIndex | FileKind::TimeIndex) => {
+                renamed.push(from)
+            }
             Ok(None) => {}
             // The longer name may need another block for the directory.
             Err(error) if is_full(&error) => {
@@ -100,6 +104,7 @@ async fn rename_segment(
             Err(error) => return Err(storage_error("rename", &from, error)),
         }
     }
+    drop(turn);
     storage.0.index_cache.evict_segment(dir, segment.base_offset);
     storage.0.read_cache.evict_segment(dir, segment.base_offset);
     storage.0.corrupt_ranges.clear_segment(dir, segment.base_offset);

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use millrace_formats::types::{Offset, Uuid};
+use millrace_formats::types::{LogId, Offset, TopicPartition, Uuid};
 use millrace_io::{Env, File, OpenMode};
 
 use crate::log::end_mark::MARK_KEY;
 use crate::log::file_names::{
-    DirectoryKind, FileKind, FileState, LogFileName, renamed_directory_name,
+    DirectoryKind, FileKind, FileState, LogFileName, PartitionDirectoryName, renamed_directory_name,
 };
 use crate::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
 use crate::log::quarantine_note::{QUARANTINE_NOTE, QuarantineNote};
@@ -152,7 +152,13 @@ impl Storage {
         note: &QuarantineNote,
     ) -> Result<(), StorageError> {
         sync_parent(self, dir).await?;
-        self.remove_old_bytes(dir, &[], None).await?;
+        let entries = self.env().list_dir(dir).await;
+        for entry in entries.map_err(|error| storage_error("list", dir, error))? {
+            if LogFileName::parse(&entry.name).is_some_and(|file| file.state == FileState::Deleted)
+            {
+                self.remove_deleted_file(&entry.path, || true).await;
+            }
+        }
         let path = dir.join(PARTITION_METADATA);
         let text = none_if_missing(self.env().read_file(&path, SMALL_FILE_BYTES_MAX).await);
         let text = text.map_err(|error| read_error("read", &path, error))?.unwrap_or_default();
@@ -160,7 +166,8 @@ impl Storage {
             let is_valid = |it: &&RedoRecord| {
                 metadata.is_redo_valid(it.generation, it.segment) && !it.bytes.is_empty()
             };
-            let redo = redo.iter().filter(is_valid).cloned().collect();
+            let redo: Vec<_> = redo.iter().filter(is_valid).cloned().collect();
+            self.remove_old_bytes(dir, &redo, self.recovery_point_of(dir, &metadata)).await?;
             for (base, redo) in group_by_segment(&list_segments(self.env(), dir).await?, redo) {
                 let path = dir.join(LogFileName::live(base, FileKind::Log).to_string());
                 self.write_redo(&path, &redo).await?;
@@ -171,9 +178,16 @@ impl Storage {
         replace_file(self, &dir.join(QUARANTINE_NOTE), note.to_text().into()).await
     }
 
+    fn recovery_point_of(&self, dir: &Path, metadata: &PartitionMetadata) -> Option<Offset> {
+        let name = PartitionDirectoryName::parse(dir.file_name()?.to_str()?)?;
+        let partition = TopicPartition { topic_id: metadata.topic_id, partition: name.partition };
+        let log = LogId { partition, generation: metadata.recorded_generation() };
+        self.settings().recovery_points.get(&log).copied()
+    }
+
     async fn write_redo(&self, path: &Path, redo: &[RedoRecord]) -> Result<(), StorageError> {
         let failed = |error| storage_error("write", path, error);
-        self.unshare(path).await?;
+        self.unshare(path, u64::MAX).await?;
         let file = match none_if_missing(self.env().open(path, OpenMode::ReadWrite).await) {
             Ok(None) => self.env().open(path, OpenMode::CreateNew).await.map_err(failed)?,
             Ok(Some(file)) => file,

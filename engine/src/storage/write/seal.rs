@@ -41,7 +41,7 @@ async fn complete_files(
     is_among_many: bool,
     flushes: &Flushes,
 ) -> Result<(), StorageError> {
-    storage.unmark(dir, seal.segment).await?;
+    storage.unmark(dir, &seal).await?;
     let Some(file) = storage.0.open_files.segment(dir, seal.segment).await? else {
         // An empty segment may have no file. Then it needs no index either.
         let snapshot = seal.snapshot.filter(|(offset, _)| *offset > 0 || !is_among_many);

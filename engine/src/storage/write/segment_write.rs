@@ -38,6 +38,10 @@ impl Storage {
         writes: Vec<SegmentWrite>,
         options: WriteOptions,
     ) -> Result<(), StorageError> {
+        // Otherwise the active segment has just been rolled.
+        if options.truncate_to_content && writes.last().is_some_and(|write| write.end > 0) {
+            dir.recycling.note_idle();
+        }
         let count = writes.len();
         for (i, write) in writes.into_iter().enumerate() {
             if dir.is_removed() {
@@ -64,9 +68,6 @@ impl Storage {
         let failed = |action| move |error| storage_error(action, &log_path(dir, segment), error);
         // Also for an empty segment: its name preserves the end of a log whose other segments are deleted.
         let mut file = self.segment_for_appends(dir, segment).await?;
-        if options.truncate_to_content {
-            dir.recycling.note_idle();
-        }
         if dir.recycling.marked_file(segment).is_some() {
             // A copy may replace the file meanwhile.
             drop(file);

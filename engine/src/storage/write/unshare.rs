@@ -39,9 +39,13 @@ impl Storage {
         }
         Box::pin(async {
             // The copy must not bring back a segment that is deleted meanwhile.
-            let _turn = dir.segment_deletions.acquire().await;
-            let evict = || self.0.open_files.evict_segment(dir, base);
-            match self.replace_by_copy(&path(), evict).await? {
+            let _turn = dir.segment_names.acquire().await;
+            let evict = || self.0.open_files.evict_copied_segment(dir, base);
+            // The copy of a recycled file has neither its old bytes nor its mark.
+            let bytes_max = dir.recycling.marked_file(base).map_or(u64::MAX, |marked| marked.end);
+            let exists = self.replace_by_copy(&path(), bytes_max, evict).await?;
+            dir.recycling.forget_mark(base);
+            match exists {
                 true => self.0.open_files.segment(dir, base).await,
                 false => Ok(None),
             }
@@ -69,18 +73,19 @@ impl Storage {
             return Ok(file);
         }
         Box::pin(async {
-            self.replace_by_copy(&path(), || self.0.open_files.evict_wal_file(id)).await?;
+            self.replace_by_copy(&path(), u64::MAX, || self.0.open_files.evict_wal_file(id))
+                .await?;
             self.0.open_files.wal_file(id, path).await
         })
         .await
     }
 
-    /// Makes sure that a file which no job has open has no other name, if it exists.
-    pub(crate) async fn unshare(&self, path: &Path) -> Result<(), StorageError> {
+    /// Makes sure that a file which no job has open has no other name, if it exists. A copy ends after `bytes_max`.
+    pub(crate) async fn unshare(&self, path: &Path, bytes_max: u64) -> Result<(), StorageError> {
         let file = none_if_missing(self.env().open(path, OpenMode::ReadOnly).await);
         let file = file.map_err(|error| read_error("open", path, error))?;
         if file.map_or(Ok(false), |file| is_shared(&file, || path.to_owned()))? {
-            self.replace_by_copy(path, || {}).await?;
+            self.replace_by_copy(path, bytes_max, || {}).await?;
         }
         Ok(())
     }
@@ -91,13 +96,19 @@ impl Storage {
             return Ok(());
         }
         let source = self.env().open(from, OpenMode::ReadOnly).await;
-        self.copy_file(&source.map_err(|error| read_error("open", from, error))?, from, to).await
+        self.copy_file(
+            &source.map_err(|error| read_error("open", from, error))?,
+            (from, to),
+            u64::MAX,
+        )
+        .await
     }
 
     /// Returns false if the file does not exist. `evict` is called as soon as open descriptors may refer to the other name only.
     async fn replace_by_copy(
         &self,
         path: &Path,
+        bytes_max: u64,
         evict: impl FnOnce(),
     ) -> Result<bool, StorageError> {
         let env = self.env();
@@ -107,7 +118,7 @@ impl Storage {
         };
         let (copy, marker) = (with_suffix(path, COPY_SUFFIX), with_suffix(path, MARKER_SUFFIX));
         let replace = async {
-            self.copy_file(&source, path, &copy).await?;
+            self.copy_file(&source, (path, &copy), bytes_max).await?;
             let created = self.create_anew(&marker).await;
             created.map_err(|error| storage_error("create", &marker, error))?;
             let renamed = env.rename(&copy, path).await;
@@ -129,11 +140,11 @@ impl Storage {
     async fn copy_file(
         &self,
         source: &EnvFile,
-        from: &Path,
-        to: &Path,
+        (from, to): (&Path, &Path),
+        bytes_max: u64,
     ) -> Result<(), StorageError> {
         let failed = |error| storage_error("copy a file with hard links to", to, error);
-        let size = source.size().await.map_err(failed)?;
+        let size = source.size().await.map_err(failed)?.min(bytes_max);
         let target = self.create_anew(to).await.map_err(failed)?;
         if size > 0
             && let Err(error) = target.allocate(size).await
@@ -141,7 +152,7 @@ impl Storage {
         {
             return Err(failed(error));
         }
-        let (mut position, end) = (0, source.written_end().await.map_err(failed)?);
+        let (mut position, end) = (0, source.written_end().await.map_err(failed)?.min(size));
         while position < end {
             let part_end = end.min(position + SEGMENT_WRITE_BYTES.get() as u64);
             let chunk = read_chunk(source, from, position, part_end).await?;

@@ -105,9 +105,11 @@ impl Backup<'_> {
             let next = copied.bases.range(base..).nth(1).copied();
             let first = extents.partition_point(|extent| extent.record.segment < base);
             let after = extents.partition_point(|extent| extent.record.segment <= base);
+            let logged = extents[first..after].iter().map(|it| it.record.position..it.end);
+            let reader = log.segments.get(&base).unwrap_or(&only_in_wal);
             let segment = Segment {
                 base,
-                reader: log.segments.get(&base).unwrap_or(&only_in_wal),
+                reader: &reader.with_flushed_write(logged, Some(recovery_point)),
                 redo: &extents[first..after],
                 // The broker flushes a segment before it creates the file of the next one.
                 is_complete: base < rewritten_end || log.segments.range(base..).nth(1).is_some(),

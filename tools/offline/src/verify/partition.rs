@@ -155,8 +155,9 @@ fn check_segment(
     let (offsets, times) = (file(offsets, OFFSET_ENTRY_BYTES), file(times, TIME_ENTRY_BYTES));
     let mut indexes = IndexCheck::new(base, offsets.as_deref(), times.as_deref());
     transactions.begin_segment(files, base)?;
-    let reader = SegmentReader::open(&path)?;
     let redo: Vec<_> = context.redo.iter().filter(|item| item.segment == base).collect();
+    let logged = redo.iter().map(|it| it.position..it.end());
+    let reader = SegmentReader::open(&path)?.with_flushed_write(logged, context.recovery_point);
     let mut batches = 0;
     let mut epochs: Vec<EpochRun> = Vec::new();
     // The gap before the latest batch. The next batch confirms it.

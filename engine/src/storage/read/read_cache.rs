@@ -43,21 +43,13 @@ struct Entry {
     block: RefCell<Option<DiscardableBlock>>,
     /// `None` until a reader asks for a block that was written.
     last_used: Cell<Option<Nanos>>,
-    /// When the block was taken from a tail. `None` if it comes from the disk.
-    written_at: Option<Nanos>,
     verified: VerifiedRange,
 }
 
 impl Entry {
     fn empty(last_used: Option<Nanos>) -> Self {
         let (reading, last_used) = (Semaphore::new(1), Cell::new(last_used));
-        Self {
-            reading,
-            block: RefCell::new(None),
-            last_used,
-            written_at: None,
-            verified: VerifiedRange::default(),
-        }
+        Self { reading, block: RefCell::new(None), last_used, verified: VerifiedRange::default() }
     }
 
     fn is_recently_used(&self, now: Nanos) -> bool {
@@ -495,6 +487,8 @@ mod tests {
                 assert_eq!(it.append(index, false).await.is_some(), index % 10 < 8);
             }
             assert!(it.append(20, true).await.is_some());
+            // As retention does.
+            it.cache.entries.borrow_mut().remove_range(..);
             assert!(it.append(21, false).await.is_none());
             it.cache.get(SEGMENT, 0..1).await;
             assert!(it.append(22, false).await.is_some());

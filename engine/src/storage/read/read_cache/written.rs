@@ -18,6 +18,8 @@ pub(super) struct WrittenBlocks {
     /// Oldest first.
     cached: VecDeque<(BlockKey, Weak<Entry>)>,
     cached_max: usize,
+    /// When the last `cached_max` were copied, also those that retention has evicted.
+    copied_at: VecDeque<Nanos>,
     /// How many more may wait for the background thread. Their records stay in memory until then.
     free_slots: usize,
     /// Until then, appends are not cached unless readers want them.
@@ -28,8 +30,8 @@ pub(super) struct WrittenBlocks {
 impl WrittenBlocks {
     pub fn new(cached_max: usize, waiting_max: usize) -> Self {
         let free_slots = if cached_max == 0 { 0 } else { waiting_max };
-        let (paused_until, wanted_until) = Default::default();
-        Self { cached: VecDeque::new(), cached_max, free_slots, paused_until, wanted_until }
+        let (cached, copied_at, paused_until, wanted_until) = Default::default();
+        Self { cached, cached_max, copied_at, free_slots, paused_until, wanted_until }
     }
 
     pub fn note_reader(&mut self, now: Nanos) {
@@ -38,10 +40,12 @@ impl WrittenBlocks {
 
     /// Fast producers without readers would pay for copies that last seconds, and evict the records of partitions that have readers.
     fn takes_unread(&self, now: Nanos) -> bool {
-        let oldest = self.cached.front().and_then(|(_, entry)| entry.upgrade()?.written_at);
-        self.cached.len() < self.cached_max
+        self.copied_at.len() < self.cached_max
             || now < self.wanted_until
-            || oldest.is_none_or(|written| now.ms_since(written) >= READ_CACHE_UNREAD_AGE_MS)
+            || self
+                .copied_at
+                .front()
+                .is_none_or(|oldest| now.ms_since(*oldest) >= READ_CACHE_UNREAD_AGE_MS)
     }
 }
 
@@ -113,10 +117,14 @@ impl ReadCache {
 
     /// A reader that comes earlier removes the entry and reads from disk: the background thread may get no processor for a long time.
     fn copy_in_background(self: &Rc<Self>, key: BlockKey, content: Vec<Bytes>, empty: EmptyBlock) {
-        let entry = Rc::new(Entry { written_at: Some(self.env.now()), ..Entry::empty(None) });
+        let entry = Rc::new(Entry::empty(None));
         entry.verified.add(key.1..key.1 + self.block_bytes as u64);
         let mut written = self.written.borrow_mut();
         written.free_slots -= 1;
+        if written.copied_at.len() == written.cached_max {
+            written.copied_at.pop_front();
+        }
+        written.copied_at.push_back(self.env.now());
         written.cached.push_back((key, Rc::downgrade(&entry)));
         self.entries.borrow_mut().insert(key, Rc::clone(&entry), 1);
         let own = Rc::clone(self);

@@ -139,7 +139,7 @@ def corrupt_header(context: Context) -> None:
         [copy] = backup.glob(f"*/{log.path.name}/{log.active().name}")
         expect(value(log.end - 1) in copy.read_bytes() and not log.has_deleted_records(copy), "the backup has the wrong bytes")
         out = tools(context, "repair", data, code=1)
-        expect(f"offsets {log.end - 1}.." in out, f"repair does not report only the last batch: {out}")
+        expect(f"offsets {log.end - 1} to {log.end - 1} " in out, f"repair does not report only the last batch: {out}")
 
 
 @check("recycling: it continues beside a slow scrub", needs=("venv", "loop"), **OPTIONS)
@@ -188,4 +188,5 @@ def turned_off(context: Context) -> None:
     with running(context, "ext4", {"millrace.segment.recycle.ms": 0}) as log:
         log.append(3 * SEGMENT_RECORDS + 1)
         log.delete_sealed()
-        expect(not list(log.path.glob("millrace-*")) + list(log.path.glob("*.log.deleted")), f"files: {list(log.path.iterdir())}")
+        confluent.until(lambda: not list(log.path.glob("*.deleted")), "deleted files are kept")
+        expect(not list(log.path.glob("millrace-*")), f"a file was recycled: {list(log.path.iterdir())}")

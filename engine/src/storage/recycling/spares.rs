@@ -33,6 +33,7 @@ impl Storage {
         let recycling = &dir.recycling;
         let _turn = recycling.preparation.acquire().await;
         let now = self.env().now();
+        recycling.expire_if_idle(now);
         if recycling.spares.borrow().len() >= recycling.filled_within(now, keep_ms)
             || dir.may_be_read(base)
             || self.must_free_space()
@@ -134,6 +135,7 @@ impl Storage {
         }
         while !dir.is_removed() && !self.is_stopping() {
             let (recycling, now) = (&dir.recycling, self.env().now());
+            recycling.expire_if_idle(now);
             let first_due = |files: &RefCell<BTreeMap<Offset, MarkedFile>>| {
                 let is_due = |file: &MarkedFile| file.deadline <= now || self.must_free_space();
                 files.borrow().iter().find(|(_, file)| is_due(file)).map(|(base, _)| *base)

@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 
+use millrace_base::limits::IDLE_MS;
 use millrace_formats::types::{Nanos, Offset};
 
 use crate::log::end_mark::MarkKey;
@@ -31,6 +32,8 @@ pub struct Recycling {
     pub(super) key: Cell<Option<MarkKey>>,
     /// When the segments since the last idle time were begun.
     begun: RefCell<VecDeque<Nanos>>,
+    /// From then on, the partition is idle unless it has written again.
+    idle_from: Cell<Nanos>,
     /// By the base offset in the name of the deleted file.
     pub(super) spares: RefCell<BTreeMap<Offset, MarkedFile>>,
     /// By base offset.
@@ -48,6 +51,7 @@ impl Default for Recycling {
             preparation: Semaphore::new(1),
             key: Cell::default(),
             begun: RefCell::default(),
+            idle_from: Cell::new(Nanos::NEVER),
             spares: RefCell::default(),
             marked: RefCell::default(),
             last_overwritten: Cell::default(),
@@ -70,8 +74,22 @@ impl Recycling {
         self.begun.borrow().iter().filter(|at| now.ms_since(**at) < ms).count().saturating_sub(1)
     }
 
-    /// The partition gets no appends, so its old bytes are due now.
-    pub(crate) fn note_idle(&self) {
+    /// Notes a write. `trimmed_to` is the size of the active segment if the write trims it, as those of idle partitions do.
+    pub(crate) fn note_write(&self, now: Nanos, trimmed_to: Option<u64>) {
+        self.expire_if_idle(now);
+        self.idle_from.set(match trimmed_to {
+            None => Nanos::NEVER,
+            // Busy partitions are rolled early too, and an empty segment is not trimmed again.
+            Some(0) => now.plus_ms(IDLE_MS),
+            Some(_) => now,
+        });
+    }
+
+    /// Makes the old bytes due if the partition gets no appends.
+    pub(super) fn expire_if_idle(&self, now: Nanos) {
+        if now < self.idle_from.get() {
+            return;
+        }
         self.begun.take();
         for files in [&self.spares, &self.marked] {
             files.borrow_mut().values_mut().for_each(|file| file.deadline = Nanos::default());

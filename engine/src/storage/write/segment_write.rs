@@ -38,10 +38,8 @@ impl Storage {
         writes: Vec<SegmentWrite>,
         options: WriteOptions,
     ) -> Result<(), StorageError> {
-        // Otherwise the active segment has just been rolled.
-        if options.truncate_to_content && writes.last().is_some_and(|write| write.end > 0) {
-            dir.recycling.note_idle();
-        }
+        let trimmed = writes.last().filter(|_| options.truncate_to_content);
+        dir.recycling.note_write(self.env().now(), trimmed.map(|write| write.end));
         let count = writes.len();
         for (i, write) in writes.into_iter().enumerate() {
             if dir.is_removed() {

@@ -2,6 +2,7 @@
 
 import os
 import shutil
+from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -27,6 +28,10 @@ class Compiler:
         run(["cargo", "zigbuild", "--locked", "--profile", profile, "--target", f"{target}.{GLIBC_MAX}", *unstripped, *self.flags,
              *(f"--{flag}={name}" for name in NAMES for flag in ("package", "bin"))], capture=False, environment=self.environment)
         return self.project.target_directory / target / PROFILE_DIRECTORIES.get(profile, profile)
+
+    def clean(self, profile: str, packages: Iterable[str]) -> None:
+        run(["cargo", "clean", "--profile", profile, "--target", rust_target(self.architecture),
+             *(f"--package={name}" for name in packages)])
 
 
 def rust_target(architecture: str) -> str:

@@ -45,6 +45,9 @@ use crate::{Host, Tiering, TieringError};
 /// The usual size of a block. Blocks are smaller if fewer than [`BLOCKS_MIN`] would fit into the memory.
 const BLOCK_BYTES: usize = 2 << 20;
 const BLOCKS_MIN: usize = 12;
+/// Downloads are few, and each waits for the latency of the store. So blocks grow if [`LARGE_BLOCKS_MIN`] of them still fit.
+const LARGE_BLOCK_BYTES_MAX: usize = 8 << 20;
+const LARGE_BLOCKS_MIN: usize = 24;
 /// How long a download waits for its reader before it may be evicted.
 pub const PROTECTION_MS: u64 = 2_000;
 const WARNING_INTERVAL_MS: u64 = 10_000;
@@ -75,8 +78,9 @@ impl Reads {
         let share = host.settings().read_bytes() as usize / 16;
         let chunk_shares = if config.compression == Compression::Off { 1 } else { 6 };
         let block_memory = (13 - chunk_shares) * share;
+        let largest = (block_memory / LARGE_BLOCKS_MIN).clamp(BLOCK_BYTES, LARGE_BLOCK_BYTES_MAX);
         Self {
-            block_bytes: (block_memory / BLOCKS_MIN).clamp(1_024, BLOCK_BYTES),
+            block_bytes: (block_memory / BLOCKS_MIN).clamp(1_024, largest),
             blocks: Cache::new(host, block_memory, PROTECTION_MS),
             chunks: Cache::new(host, chunk_shares * share, 0),
             layouts: Cache::new(host, 2 * share, PROTECTION_MS),

@@ -64,6 +64,7 @@ async fn read(client: &ShardClient, partition: TopicPartition, offset: i64) -> V
         leader_epoch: -1,
         last_fetched_epoch: -1,
         log_start_offset: -1,
+        unflushed_offsets: 0,
     };
     loop {
         let items = vec![item.clone()];

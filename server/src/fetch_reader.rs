@@ -281,6 +281,7 @@ mod tests {
             leader_epoch: -1,
             last_fetched_epoch: -1,
             log_start_offset: -1,
+            unflushed_offsets: 0,
         }
     }
 

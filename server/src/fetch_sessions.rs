@@ -68,6 +68,8 @@ pub struct FetchPartition {
     pub last_fetched_epoch: LeaderEpoch,
     /// The start of a follower's log, -1 for consumers.
     pub log_start_offset: Offset,
+    /// How many offsets before `offset` a follower does not acknowledge yet.
+    pub unflushed_offsets: u64,
     /// The high watermark and the log start offset that its session has last sent to the client, or -1.
     pub sent_offsets: [Offset; 2],
 }
@@ -212,6 +214,7 @@ fn for_each_requested(request: &FetchRequest, version: i16, mut visit: impl FnMu
                 leader_epoch: partition.current_leader_epoch,
                 last_fetched_epoch: partition.last_fetched_epoch,
                 log_start_offset: partition.log_start_offset,
+                unflushed_offsets: partition.unflushed_offsets.cast_unsigned(),
                 sent_offsets: [-1; 2],
             });
         }

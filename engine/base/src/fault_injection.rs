@@ -76,6 +76,8 @@ define_faults! {
     KeepDivergingRecords = "keep-diverging-records",
     /// A follower reports records to its leader before they are flushed.
     ReplicateBeforeFlush = "replicate-before-flush",
+    /// A leader takes the offset of a follower that fetches ahead of its disk for an acknowledgement.
+    CountUnflushedOffsets = "count-unflushed-offsets",
     /// The high watermark does not wait for followers.
     AdvanceHighWatermarkEarly = "advance-high-watermark-early",
     /// A leader relies on new in-sync replicas before the controller has confirmed them.

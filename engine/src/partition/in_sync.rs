@@ -47,7 +47,7 @@ pub struct Follower {
     high_watermark: Offset,
 }
 
-/// A fetch of a follower. Its offset is the end of the follower's log.
+/// A fetch of a follower.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FollowerFetch {
     /// The follower.
@@ -56,7 +56,9 @@ pub struct FollowerFetch {
     pub broker_epoch: i64,
     /// Whether the metadata allow it to become in sync.
     pub is_eligible: bool,
-    /// The end of its log.
+    /// The end of the records that it has received. It fetches again only when they are on its disk.
+    pub offset: Offset,
+    /// The end of its log on its disk.
     pub log_end: Offset,
     /// The start of its log, or -1.
     pub log_start: Offset,
@@ -85,11 +87,11 @@ impl Follower {
     }
 
     fn record(&mut self, fetch: &FollowerFetch, leader_end: Offset) {
-        if fetch.log_end >= leader_end {
+        if fetch.offset >= leader_end {
             self.caught_up_at = Some(fetch.now);
             self.idle_end = Some(leader_end);
         } else if let Some((at, earlier_end)) = self.last_fetch
-            && fetch.log_end >= earlier_end
+            && fetch.offset >= earlier_end
         {
             // It has everything that there was when it fetched before. Under constant load it never has more.
             self.caught_up_at = self.caught_up_at.max(Some(at));

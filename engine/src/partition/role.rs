@@ -210,6 +210,7 @@ mod tests {
             follower,
             broker_epoch: 7,
             is_eligible: false,
+            offset: log_end,
             log_end,
             log_start: 0,
             now: Nanos(6),

@@ -461,6 +461,8 @@ pub struct ReadItem {
     pub last_fetched_epoch: LeaderEpoch,
     /// The start of a follower's log, -1 for consumers.
     pub log_start_offset: Offset,
+    /// How many offsets before `offset` a follower does not acknowledge yet.
+    pub unflushed_offsets: u64,
 }
 
 /// The result of reading one partition.

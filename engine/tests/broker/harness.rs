@@ -283,6 +283,7 @@ pub fn read_call(
         leader_epoch: -1,
         last_fetched_epoch: -1,
         log_start_offset: -1,
+        unflushed_offsets: 0,
     };
     Read {
         items: vec![item].into(),

@@ -19,6 +19,7 @@ pub fn item(index: i32, offset: Offset) -> ReadItem {
         leader_epoch: -1,
         last_fetched_epoch: -1,
         log_start_offset: -1,
+        unflushed_offsets: 0,
     }
 }
 

@@ -170,6 +170,28 @@ fn an_append_is_acknowledged_when_all_in_sync_replicas_have_it() {
 }
 
 #[test]
+fn a_follower_that_fetches_ahead_stays_in_sync_and_acknowledges_only_what_it_has_flushed() {
+    let mut shard = leader(&ALL_IN_SYNC, 1);
+    assert_eq!(proposals(&mut shard, S), None);
+    let follower = FollowerId { broker: 2, broker_epoch: epoch_of(2) };
+    for (second, offset) in (1..=60).zip(0..) {
+        let at = second * S;
+        shard.append(at, second, &[(0, 10)]);
+        shard.commit_all(at);
+        fetch(&mut shard, at, 3, offset + 1);
+        let ahead = ReadItem { unflushed_offsets: 1, ..item(offset, 0) };
+        assert_eq!(
+            read(&mut shard, at, ahead, follower).unwrap().high_watermark,
+            (offset - 1).max(0)
+        );
+        shard.event(at, Event::Tick);
+        assert_eq!(taken_proposals(&mut shard), None, "after {second} s");
+    }
+    let invalid = ReadItem { unflushed_offsets: u64::MAX, ..item(60, 0) };
+    assert_eq!(read(&mut shard, 61 * S, invalid, follower).unwrap().high_watermark, 58);
+}
+
+#[test]
 fn followers_wait_for_appends_and_not_for_their_flush() {
     let mut shard = leader(&ALL_IN_SYNC, 1);
     fetch(&mut shard, S, 2, 0);

@@ -324,6 +324,7 @@ fn readable_partitions(
                     leader_epoch: wanted.leader_epoch,
                     last_fetched_epoch: wanted.last_fetched_epoch,
                     log_start_offset: wanted.log_start_offset,
+                    unflushed_offsets: wanted.unflushed_offsets,
                 };
                 targets.push(PartitionRead { index, item });
             }

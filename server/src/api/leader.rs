@@ -138,6 +138,7 @@ impl<'a> Leader<'a> {
             leader_epoch: self.epoch,
             last_fetched_epoch: -1,
             log_start_offset: -1,
+            unflushed_offsets: 0,
         };
         let read = Read::one(item, bytes_max, Isolation::Uncommitted);
         Ok(only(client.call(client.owner(partition), read).await.into())?.records.concat().into())

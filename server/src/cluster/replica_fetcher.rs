@@ -4,13 +4,16 @@
 //! time, in an incremental session (KIP-227), so that partitions without news cost nothing. What comes back goes to the shard, which
 //! decides what to do with it and returns where to continue ([`millrace_engine::shard::replication`]).
 
+mod ahead;
 mod leader_log;
+mod request;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use futures_lite::future::zip;
 use millrace_config::cluster::ClusterConfig;
 use millrace_engine::rpc::ShardClient;
 use millrace_engine::shard::call::{
@@ -20,19 +23,14 @@ use millrace_engine::shard::call::{
 use millrace_formats::types::{LeaderEpoch, Nanos, NodeId, TopicPartition};
 use millrace_io::event::{Event, race};
 
+use self::ahead::Ahead;
 use super::connection::{NodeConnection, broker_address};
 use super::fetched_partitions::{FetchedPartitions, PartitionFetch};
 use super::throttle::ReplicationThrottle;
-use crate::limits::{
-    REPLICA_IDLE_WAIT_DIVISOR, REPLICA_INTERRUPT_INTERVAL_MS, REPLICA_RESPONSE_BYTES_MIN,
-    REPLICA_RESPONSES_MEMORY_DIVISOR, REPLICA_RETRY_MS_MIN,
-};
+use crate::limits::{REPLICA_INTERRUPT_INTERVAL_MS, REPLICA_RETRY_MS_MIN};
 use crate::memory_budget::MemoryBudget;
 use crate::protocol::ErrorCode;
-use crate::protocol::messages::fetch::{
-    FetchRequestForgottenTopic, FetchRequestPartition, FetchRequestReplicaState, FetchRequestTopic,
-    FetchResponsePartition,
-};
+use crate::protocol::messages::fetch::FetchResponsePartition;
 use crate::protocol::messages::{FetchRequest, FetchResponse};
 use crate::remote_reads::is_tiered;
 
@@ -210,6 +208,8 @@ impl Fetcher {
     async fn fetch_all(self: &Rc<Self>, connection: &NodeConnection) -> ConnectionEnd {
         // Epoch 0 closes the session of the previous connection.
         let mut session = Session { id: self.session_id.get(), epoch: 0 };
+        // The records that the shard stores during the next request. Their partitions must not change before it is built.
+        let mut unstored = Vec::new();
         loop {
             self.resume_due();
             self.pause_throttled();
@@ -217,22 +217,13 @@ impl Fetcher {
                 self.wait_for_partitions().await;
                 continue;
             }
-            let request = self.next_request(session);
-            let timeout_ms = self.config.replication.fetch_timeout_ms;
-            let response = race(
-                async {
-                    let response = connection.call(&request, timeout_ms).await;
-                    response.map_err(|error| ConnectionEnd::Failed(error.to_string()))
-                },
-                async {
-                    self.wait_for_interrupt().await;
-                    Err(ConnectionEnd::Interrupted)
-                },
-            );
-            let response = match response.await {
-                Ok(response) => response,
-                Err(end) => return end,
-            };
+            let ahead = Ahead::after(&unstored, &self.partitions.borrow());
+            let request = self.next_request(session, &ahead);
+            let response =
+                match self.fetch(connection, &request, std::mem::take(&mut unstored)).await {
+                    Ok(response) => response,
+                    Err(end) => return end,
+                };
             if response.error_code != 0 {
                 self.partitions.borrow_mut().forget_session();
                 match ErrorCode::from_code(response.error_code) {
@@ -261,12 +252,39 @@ impl Fetcher {
                 id => Session { id, epoch: 1 },
             };
             self.session_id.set(session.id);
-            self.apply(response).await;
+            let has_backlog = response.has_backlog;
+            let items = self.items_of(response, &ahead);
+            if has_backlog && self.throttle.active(self.client.image()).is_none() {
+                unstored = items;
+            } else {
+                self.store(items).await;
+            }
             if session.id == 0 {
                 // The leader has no free slot for a session, so every request names all partitions.
                 self.partitions.borrow_mut().forget_session();
             }
         }
+    }
+
+    /// Sends a request, and stores the records of the previous response meanwhile.
+    async fn fetch(
+        &self,
+        connection: &NodeConnection,
+        request: &FetchRequest,
+        unstored: Vec<ReplicateItem>,
+    ) -> Result<FetchResponse, ConnectionEnd> {
+        let response = async {
+            let response = connection.call(request, self.config.replication.fetch_timeout_ms).await;
+            response.map_err(|error| ConnectionEnd::Failed(error.to_string()))
+        };
+        if !unstored.is_empty() {
+            return zip(response, self.store(unstored)).await.0;
+        }
+        let interrupt = async {
+            self.wait_for_interrupt().await;
+            Err(ConnectionEnd::Interrupted)
+        };
+        race(response, interrupt).await
     }
 
     /// Waits for new partitions, or until it is time to fetch a paused one again.
@@ -392,98 +410,8 @@ impl Fetcher {
         }
     }
 
-    /// `replica.fetch.response.max.bytes`, as far as the memory suffices for a response from each leader to each shard.
-    fn response_bytes_max(&self) -> i32 {
-        let brokers = self.client.with_image(|image| image.cluster.active_brokers().count());
-        let fetchers = brokers.saturating_sub(1).max(1) as u64 * u64::from(self.client.shards());
-        let share = (self.memory_bytes / REPLICA_RESPONSES_MEMORY_DIVISOR / fetchers)
-            .max(REPLICA_RESPONSE_BYTES_MIN);
-        saturate(self.config.replication.response_bytes_max)
-            .min(share.try_into().unwrap_or(i32::MAX))
-    }
-
-    /// The next request of a session. It names the partitions that have changed.
-    fn next_request(&self, session: Session) -> FetchRequest {
-        let mut partitions = self.partitions.borrow_mut();
-        let now = self.client.env().now();
-        let retry_ms = partitions.retries.first().map(|(at, _)| at.ms_since(now).max(1));
-        let mut changed = Vec::from_iter(std::mem::take(&mut partitions.changed));
-        if session.id == 0 {
-            // Only in a session does the leader rotate the partitions. The first ones could fill every response.
-            let first = self.client.env().random() as usize % changed.len().max(1);
-            changed.rotate_left(first);
-        }
-        let forgotten = std::mem::take(&mut partitions.forgotten);
-        let settings = &self.config.replication;
-        let throttled = self.throttle.active(self.client.image()).and_then(|throttle| {
-            let (shards, fetched) = (self.client.shards(), partitions.by_id.keys().copied());
-            Some((
-                throttle.fetch_bytes(shards, saturate(settings.response_bytes_max), fetched)?,
-                throttle,
-            ))
-        });
-        let mut topics: Vec<FetchRequestTopic> = Vec::new();
-        for id in changed {
-            let limit = throttled.as_ref().filter(|(_, it)| it.may_hold(id, self.node_id));
-            let limit = limit.map_or(i32::MAX, |(bytes, _)| *bytes);
-            let Some(fetch) = partitions.by_id.get_mut(&id) else { continue };
-            fetch.is_in_session = true;
-            let ReplicaPosition { leader_epoch, offset, last_epoch, log_start_offset } =
-                fetch.position;
-            let partition = FetchRequestPartition {
-                partition: id.partition,
-                current_leader_epoch: leader_epoch,
-                fetch_offset: offset,
-                last_fetched_epoch: last_epoch,
-                log_start_offset,
-                partition_max_bytes: limit.min(saturate(settings.partition_bytes_max)),
-                ..FetchRequestPartition::default()
-            };
-            match topics.last_mut() {
-                Some(topic) if topic.topic_id == id.topic_id => topic.partitions.push(partition),
-                _ => topics.push(FetchRequestTopic {
-                    topic_id: id.topic_id,
-                    partitions: vec![partition],
-                    ..FetchRequestTopic::default()
-                }),
-            }
-        }
-        let mut forgotten_topics: Vec<FetchRequestForgottenTopic> = Vec::new();
-        for id in forgotten.into_iter().filter(|_| session.epoch > 0) {
-            match forgotten_topics.last_mut() {
-                Some(topic) if topic.topic_id == id.topic_id => topic.partitions.push(id.partition),
-                _ => forgotten_topics.push(FetchRequestForgottenTopic {
-                    topic_id: id.topic_id,
-                    partitions: vec![id.partition],
-                    ..FetchRequestForgottenTopic::default()
-                }),
-            }
-        }
-        let wait_ms = u64::from(settings.wait_ms_max).min(retry_ms.unwrap_or(u64::MAX));
-        let may_idle =
-            topics.is_empty() && now >= self.next_interrupt.get() && !partitions.has_paused();
-        let idle_ms =
-            if may_idle { settings.fetch_timeout_ms / REPLICA_IDLE_WAIT_DIVISOR } else { 0 };
-        FetchRequest {
-            replica_id: self.node_id,
-            replica_state: FetchRequestReplicaState {
-                replica_id: self.node_id,
-                replica_epoch: self.client.broker_epoch(),
-            },
-            max_wait_ms: i32::try_from(wait_ms).unwrap_or(i32::MAX),
-            idle_wait_ms: i32::try_from(idle_ms).unwrap_or(i32::MAX),
-            min_bytes: saturate(settings.bytes_min),
-            max_bytes: self.response_bytes_max(),
-            session_id: session.id,
-            session_epoch: session.epoch,
-            topics,
-            forgotten_topics_data: forgotten_topics,
-            ..FetchRequest::default()
-        }
-    }
-
-    /// Hands the results of a fetch to the shard. Returns when it has applied the records.
-    async fn apply(self: &Rc<Self>, response: FetchResponse) {
+    /// Returns the records of a response, and handles its other results.
+    fn items_of(self: &Rc<Self>, response: FetchResponse, ahead: &Ahead) -> Vec<ReplicateItem> {
         let mut items = Vec::new();
         for topic in response.responses {
             for part in topic.partitions {
@@ -492,13 +420,19 @@ impl Fetcher {
                 let partitions = self.partitions.borrow();
                 // It may have been removed, or have a new leader, since the request was sent.
                 let Some(fetch) = partitions.by_id.get(&id).copied() else { continue };
+                let is_current =
+                    !partitions.changed.contains(&id) || ahead.has_reached(id, fetch.position);
                 drop(partitions);
-                if !fetch.is_in_session || self.partitions.borrow().changed.contains(&id) {
-                    continue;
+                if fetch.is_in_session && is_current {
+                    self.apply_partition(id, fetch.position, part, &mut items);
                 }
-                self.apply_partition(id, fetch.position, part, &mut items);
             }
         }
+        items
+    }
+
+    /// Hands records to the shard. Returns when they may be acknowledged.
+    async fn store(&self, items: Vec<ReplicateItem>) {
         if items.is_empty() {
             return;
         }
@@ -577,8 +511,4 @@ impl Fetcher {
             }
         });
     }
-}
-
-fn saturate(bytes: u32) -> i32 {
-    i32::try_from(bytes).unwrap_or(i32::MAX)
 }

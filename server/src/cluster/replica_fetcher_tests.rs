@@ -31,6 +31,19 @@ type Wanted = ((i32, i32), Option<(Offset, LeaderEpoch)>);
 
 /// Answers the follower's fetches in this order. `None` closes the connection, and further fetches wait forever. Returns all requests.
 fn follow(responses: Vec<Option<FetchResponse>>) -> Vec<Wanted> {
+    let wanted = |request: &FetchRequest| {
+        let position = request.topics.first().map(|topic| {
+            let partition = &topic.partitions[0];
+            assert_eq!((topic.topic_id, partition.current_leader_epoch), (TOPIC, LEADER_EPOCH));
+            assert_eq!(partition.unflushed_offsets, 0, "Kafka would ignore it");
+            (partition.fetch_offset, partition.last_fetched_epoch)
+        });
+        ((request.session_id, request.session_epoch), position)
+    };
+    requests_for(responses).iter().map(wanted).collect()
+}
+
+fn requests_for(responses: Vec<Option<FetchResponse>>) -> Vec<FetchRequest> {
     on_shard(|env| async move {
         let requests = Rc::new(RefCell::new(Vec::new()));
         let (seen, responses) = (Rc::clone(&requests), RefCell::new(VecDeque::from(responses)));
@@ -42,12 +55,7 @@ fn follow(responses: Vec<Option<FetchResponse>>) -> Vec<Wanted> {
             let state = &request.replica_state;
             assert_eq!((state.replica_id, state.replica_epoch), (FOLLOWER, BROKER_EPOCH));
             assert_eq!(request.max_bytes, 8 << 20, "a quarter of the memory");
-            let position = request.topics.first().map(|topic| {
-                let partition = &topic.partitions[0];
-                assert_eq!((topic.topic_id, partition.current_leader_epoch), (TOPIC, LEADER_EPOCH));
-                (partition.fetch_offset, partition.last_fetched_epoch)
-            });
-            seen.borrow_mut().push(((request.session_id, request.session_epoch), position));
+            seen.borrow_mut().push(request);
             match responses.borrow_mut().pop_front() {
                 Some(response) => Some(response_frame(header, &response?).unwrap()),
                 None => Some(raw_frame(&[])),
@@ -146,5 +154,44 @@ fn partition_is_fetched_again_after_an_error_or_corrupt_records() {
         let requests = follow(vec![first, records(0, &[3])]);
         let positions: Vec<_> = requests.iter().map(|(_, position)| *position).collect();
         assert_eq!(positions, [Some((0, -1)), Some((0, -1)), Some((1, 3))]);
+    }
+}
+
+fn backlog(response: Option<FetchResponse>) -> Option<FetchResponse> {
+    response.map(|response| FetchResponse { has_backlog: true, ..response })
+}
+
+/// For each request: the offset that it acknowledges, and that from which it fetches.
+fn progress(responses: Vec<Option<FetchResponse>>) -> Vec<(Offset, Offset)> {
+    let offsets = |request: &FetchRequest| {
+        let wanted = &request.topics[0].partitions[0];
+        assert!(wanted.unflushed_offsets == 0 || request.max_wait_ms + request.idle_wait_ms == 0);
+        (wanted.fetch_offset - wanted.unflushed_offsets, wanted.fetch_offset)
+    };
+    requests_for(responses).iter().map(offsets).collect()
+}
+
+#[test]
+fn backlog_is_fetched_ahead_of_the_acknowledgements() {
+    let start = [backlog(records(0, &[2, 3])), backlog(records(2, &[4]))];
+    for (last, end) in [(records(3, &[4]), 4), (records(3, &[]), 3)] {
+        let requests = progress([&start[..], &[last]].concat());
+        assert_eq!(requests, [(0, 0), (0, 2), (2, 3), (end, end)]);
+    }
+}
+
+#[test]
+fn new_connection_or_session_does_not_fetch_ahead() {
+    let error_code = ErrorCode::FetchSessionIdNotFound.code();
+    for end in [None, Some(FetchResponse { error_code, ..Default::default() })] {
+        assert_eq!(progress(vec![backlog(records(0, &[3])), end]), [(0, 0), (0, 1), (1, 1)]);
+    }
+}
+
+#[test]
+fn records_after_those_that_the_shard_has_refused_are_dropped() {
+    for (epochs, stored) in [([3, LEADER_EPOCH + 1], 1), ([LEADER_EPOCH + 1; 2], 0)] {
+        let requests = progress(vec![backlog(records(0, &epochs)), backlog(records(2, &[4]))]);
+        assert_eq!(requests, [(0, 0), (0, 2), (stored, stored)]);
     }
 }

@@ -107,7 +107,9 @@ fn detectors(injected: InjectedFault) -> &'static [Detector] {
         InjectedFault::KeepDivergingRecords
         | InjectedFault::AdvanceHighWatermarkEarly
         | InjectedFault::AssumeInSyncChange => &[Detector::Clusters(Scenario::LostShrink)],
-        InjectedFault::ReplicateBeforeFlush => &[Detector::Clusters(Scenario::PowerCutDuringStall)],
+        InjectedFault::ReplicateBeforeFlush | InjectedFault::CountUnflushedOffsets => {
+            &[Detector::Clusters(Scenario::PowerCutDuringStall)]
+        }
         InjectedFault::ElectIncompleteReplica => &[Detector::Clusters(Scenario::LostShrink)],
         InjectedFault::ForgetVote => &[Detector::Controllers(QuorumScenario::SecondVote)],
         InjectedFault::ReplicateMetadataBeforeFlush

@@ -68,6 +68,7 @@ async fn wait_for_data(
         leader_epoch,
         last_fetched_epoch,
         log_start_offset,
+        unflushed_offsets: 0,
     };
     if !delay_fetch(context, client, &item, Ok(&first), bytes_min, deadline).await {
         return;
@@ -210,6 +211,7 @@ pub async fn read(
         leader_epoch,
         last_fetched_epoch: -1,
         log_start_offset: -1,
+        unflushed_offsets: 0,
     };
     read_item(context, client, item).await
 }
@@ -241,6 +243,7 @@ async fn read_with_wrong_epoch(
         leader_epoch,
         last_fetched_epoch,
         log_start_offset: -1,
+        unflushed_offsets: 0,
     };
     match read_item(context, client, item.clone()).await {
         Some(Ok(part)) if leader_epoch != epoch || part.diverging.is_none() => {

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use millrace_base::inject_fault;
 use millrace_base::limits::APPEND_TIMEOUT_CHECK_MS;
 use millrace_formats::types::{LeaderEpoch, Nanos, NodeId, TopicPartition};
 use millrace_metadata::MetadataImage;
@@ -149,11 +150,14 @@ impl Shard {
             // The read reports it.
             return Ok(());
         }
+        let unflushed =
+            if inject_fault!(CountUnflushedOffsets) { 0 } else { item.unflushed_offsets };
         let fetch = FollowerFetch {
             follower: broker,
             broker_epoch,
             is_eligible,
-            log_end: item.offset,
+            offset: item.offset,
+            log_end: item.offset.saturating_sub_unsigned(unflushed).max(0),
             log_start: item.log_start_offset,
             now: now.monotonic,
             lag_ms_max,
@@ -167,7 +171,7 @@ impl Shard {
             });
         }
         let is_older = |known: Follower| {
-            item.offset < known.log_end || item.log_start_offset < known.log_start
+            fetch.log_end < known.log_end || item.log_start_offset < known.log_start
         };
         if known.is_some_and(is_older) {
             // The fetch may have been delayed, and the follower does not name the partition again before it changes. With this, its

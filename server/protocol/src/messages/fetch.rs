@@ -70,6 +70,8 @@ message! {
         replica_directory_id: Uuid [17.., tag 0],
         /// The high watermark known to the follower; `i64::MAX` if unknown (KIP-1166).
         high_watermark: i64 [18.., tag 1] = i64::MAX,
+        /// An addition to Kafka's protocol: the follower does not acknowledge this many offsets before `fetch_offset`.
+        unflushed_offsets: i64 [13.., tag 10000],
     }
 
     /// An element of [`FetchRequest::forgotten_topics_data`].
@@ -88,6 +90,8 @@ message! {
         session_id: i32 [7..],
         responses: Vec<FetchResponseTopic>,
         node_endpoints: Vec<FetchResponseNodeEndpoint> [16.., tag 0],
+        /// An addition to Kafka's protocol: many more records wait for the follower, whose next request may have `unflushed_offsets`.
+        has_backlog: bool [13.., tag 10000],
     }
 
     /// An element of [`FetchResponse::responses`].

@@ -33,6 +33,8 @@ use crate::stages::FetchTimes;
 
 /// The first version with topic ids, which brokers have used since Kafka 3.1.
 const VERSION_MIN: i16 = 13;
+/// A follower that fetches ahead acknowledges one request later. With fewer records, that request would be empty while producers wait.
+const BACKLOG_RESPONSES_MIN: i128 = 2;
 
 /// What was read, by the index of the partition in the [`FetchContext`].
 type Results = BTreeMap<usize, Result<ReadPart, ReadError>>;
@@ -84,6 +86,7 @@ pub(super) async fn handle(
         refused: BTreeMap::new(),
     };
     let times = fetch.read(ctx, follower.broker, bounds, started, memory).await;
+    let has_backlog = fetch.has_backlog();
     let (context, mut parts) = fetch.finish(meta.version());
     let now = times.read_finished;
     let session_id = match ctx.fetch_sessions.finish(now, &context, &mut parts, || env.random()) {
@@ -93,7 +96,7 @@ pub(super) async fn handle(
     meta.peer.better_shard.set(subscription.better_shard(&ctx.client, now));
     subscription.next_request = Some((session_id, context.next_epoch()));
     meta.peer.follower.replace(Some(subscription).filter(|_| session_id != 0));
-    let mut response = FetchResponse { session_id, ..FetchResponse::default() };
+    let mut response = FetchResponse { session_id, has_backlog, ..FetchResponse::default() };
     set_topics(ctx, meta, &mut parts, &mut response);
     (response, Some(times))
 }
@@ -188,6 +191,20 @@ impl FollowerFetch<'_> {
             }
         }
         indexes
+    }
+
+    /// Whether uncommitted records are left for several more responses like this one, to judge by their offsets.
+    fn has_backlog(&self) -> bool {
+        let (mut sent, mut left) = (0, 0);
+        for (index, result) in &self.results {
+            if let (Some(wanted), Ok(part)) = (self.context.partitions.get(*index), result)
+                && (part.high_watermark..=part.log_end_offset).contains(&wanted.offset)
+            {
+                sent += i128::from(part.next_offset - wanted.offset);
+                left += i128::from(part.log_end_offset - part.next_offset);
+            }
+        }
+        sent > 0 && left >= BACKLOG_RESPONSES_MIN * sent
     }
 
     /// Returns the responses. The next fetch reads the partitions again that had records or an error.

@@ -121,6 +121,7 @@ async fn read(
         leader_epoch: -1,
         last_fetched_epoch: -1,
         log_start_offset: -1,
+        unflushed_offsets: 0,
     };
     let (client, isolation) = (&broker.client, Isolation::Uncommitted);
     let mut result = remote_reads::read(client, &item, isolation, false).await;

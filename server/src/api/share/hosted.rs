@@ -66,6 +66,7 @@ impl Hosted {
             leader_epoch,
             last_fetched_epoch: -1,
             log_start_offset: -1,
+            unflushed_offsets: 0,
         }
     }
 

@@ -165,6 +165,7 @@ impl TestLog {
             leader_epoch: -1,
             last_fetched_epoch: -1,
             log_start_offset: -1,
+            unflushed_offsets: 0,
         };
         let part = ReadPart {
             next_offset: offset,

@@ -195,6 +195,7 @@ async fn read(
         leader_epoch: -1,
         last_fetched_epoch: -1,
         log_start_offset: -1,
+        unflushed_offsets: 0,
     };
     let (items, isolation) = (vec![item], Isolation::Uncommitted);
     let read = Read {

@@ -2,7 +2,6 @@
 //! locked memory.
 
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
 use std::future::Future;
 use std::sync::Arc;
 
@@ -13,7 +12,7 @@ thread_local! {
     /// The [`Executor::id`] of the executor that runs on this thread, or 0.
     static RUNNING: Cell<usize> = const { Cell::new(0) };
     /// Its runnable tasks.
-    static QUEUE: RefCell<VecDeque<Runnable<Executor>>> = const { RefCell::new(VecDeque::new()) };
+    static QUEUE: RefCell<Vec<Runnable<Executor>>> = const { RefCell::new(Vec::new()) };
 }
 
 /// The executor of one thread. Clones share the tasks that were woken from outside of [`Executor::run`].
@@ -22,7 +21,7 @@ pub(crate) struct Executor(Arc<SegQueue<Runnable<Self>>>);
 
 fn schedule(task: Runnable<Executor>) {
     if RUNNING.get() == task.metadata().id() {
-        QUEUE.with_borrow_mut(|queue| queue.push_back(task));
+        QUEUE.with_borrow_mut(|queue| queue.push(task));
     } else {
         schedule_from_outside(task);
     }
@@ -56,28 +55,27 @@ impl Executor {
     ) {
         RUNNING.set(self.id());
         let main = self.spawn(main);
-        let next = || QUEUE.with_borrow_mut(VecDeque::pop_front);
-        let mut rounds = 0;
+        let (mut round, mut rounds) = (Vec::new(), 0);
         while !main.is_finished() {
             if !self.0.is_empty() {
                 std::iter::from_fn(|| self.0.pop()).for_each(schedule);
             }
-            let mut left = QUEUE.with_borrow(VecDeque::len);
-            if left == 0 || rounds == rounds_max {
-                react(left == 0);
+            let is_idle = QUEUE.with_borrow(Vec::is_empty);
+            if is_idle || rounds == rounds_max {
+                react(is_idle);
                 rounds = 0;
-                continue;
             }
-            while left > 0
-                && !main.is_finished()
-                && let Some(task) = next()
-            {
-                task.run();
-                left -= 1;
+            QUEUE.with_borrow_mut(|queue| std::mem::swap(queue, &mut round));
+            round.reverse();
+            while let Some(task) = round.pop() {
+                if !main.is_finished() {
+                    task.run();
+                }
             }
             rounds += 1;
         }
-        std::iter::from_fn(|| next().or_else(|| self.0.pop())).for_each(drop);
+        std::iter::from_fn(|| QUEUE.with_borrow_mut(Vec::pop).or_else(|| self.0.pop()))
+            .for_each(drop);
         RUNNING.set(0);
     }
 }

@@ -11,7 +11,7 @@
 //! the flag, and will read its queues after that.
 
 use std::fs::File;
-use std::io::{self, Write};
+use std::io;
 use std::os::fd::{AsRawFd, RawFd};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -53,7 +53,7 @@ impl RingWaker {
     /// Ends the shard's sleep, without notifying its driver.
     pub(super) fn interrupt_sleep(&self) {
         // The write fails only if the counter would overflow, and then a wake-up is under way anyway.
-        if let Err(error) = (&self.eventfd).write_all(&1_u64.to_ne_bytes()) {
+        if let Err(error) = rustix::io::write(&self.eventfd, &1_u64.to_ne_bytes()) {
             tracing::error!(%error, "cannot wake a shard: writing to its eventfd failed");
         }
     }

@@ -10,7 +10,6 @@ use std::io;
 use std::os::fd::{OwnedFd, RawFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering, fence};
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::{self, JoinHandle};
 
 use crossbeam_queue::ArrayQueue;
@@ -71,6 +70,7 @@ impl Class {
 enum Job {
     Run { user_data: u64, fd: RawFd, operation: FileOperation },
     Close(OwnedFd),
+    Stop,
 }
 
 // SAFETY: the memory that an operation refers to belongs to it until its completion has been taken, whichever thread runs it.
@@ -94,8 +94,16 @@ struct Results {
 }
 
 struct Worker {
-    jobs: SyncSender<Job>,
+    /// Has room for one job, and for [`Job::Stop`].
+    jobs: Arc<ArrayQueue<Job>>,
     thread: JoinHandle<()>,
+}
+
+impl Worker {
+    fn send(&self, job: Job) {
+        assert!(self.jobs.push(job).is_ok(), "a thread has one job at a time");
+        self.thread.thread().unpark();
+    }
 }
 
 /// The threads of one class.
@@ -131,7 +139,8 @@ impl FileThreads {
     fn add_thread(&mut self, class: Class) -> io::Result<()> {
         let group = &mut self.groups[class as usize];
         let (index, results) = (group.workers.len(), Arc::clone(&self.results));
-        let (jobs, receiver) = sync_channel(1);
+        let jobs = Arc::new(ArrayQueue::new(2));
+        let receiver = Arc::clone(&jobs);
         let thread = thread::Builder::new()
             .name(class.thread_name().into())
             .stack_size(STACK_BYTES)
@@ -189,8 +198,9 @@ impl FileThreads {
     /// Waits for running jobs, ends the threads, and closes the descriptors that wait for that.
     pub(super) fn stop(&mut self) {
         let workers = self.groups.iter_mut().flat_map(|group| std::mem::take(group).workers);
-        let threads: Vec<_> = workers.map(|worker| worker.thread).collect();
-        for thread in threads {
+        let workers: Vec<_> = workers.collect();
+        workers.iter().for_each(|worker| worker.send(Job::Stop));
+        for Worker { thread, .. } in workers {
             if thread.join().is_err() {
                 tracing::error!("a file thread has panicked");
             }
@@ -212,20 +222,24 @@ impl Group {
             && let Some(job) = self.waiting.pop_front()
         {
             self.idle.pop();
-            assert!(self.workers[index].jobs.try_send(job).is_ok(), "an idle thread takes a job");
+            self.workers[index].send(job);
         }
     }
 }
 
 /// The body of a thread.
-fn work(class: Class, thread: usize, jobs: &Receiver<Job>, results: &Results) {
+fn work(class: Class, thread: usize, jobs: &ArrayQueue<Job>, results: &Results) {
     // The disk is idle while a thread waits for the processor of a busy shard.
     for prepare in [sys::use_all_processors, shorten_time_slice] {
         if let Err(error) = prepare() {
             tracing::debug!(%error, "a file thread may have to wait for its shard's processor");
         }
     }
-    for job in jobs {
+    loop {
+        let Some(job) = jobs.pop() else {
+            thread::park();
+            continue;
+        };
         let (user_data, result) = match job {
             Job::Run { user_data, fd, operation } => {
                 // SAFETY: jobs get here through `push` only, whose callers guarantee it.
@@ -235,6 +249,7 @@ fn work(class: Class, thread: usize, jobs: &Receiver<Job>, results: &Results) {
                 drop(fd);
                 (DETACHED, 0)
             }
+            Job::Stop => return,
         };
         let pushed = results.finished.push(Finished { class, thread, user_data, result });
         assert!(pushed.is_ok(), "a thread has one job at a time");

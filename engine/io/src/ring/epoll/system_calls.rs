@@ -57,8 +57,7 @@ pub(super) unsafe fn try_socket_operation(
         SocketOperation::Receive { buffer, len, .. } => unsafe { receive(fd, buffer, len) },
         SocketOperation::Send { buffer, len } => {
             // SAFETY: guaranteed by the caller.
-            let sent = unsafe { libc::send(fd, buffer.cast(), len as usize, SEND_FLAGS) };
-            Completion::new(result_of(sent))
+            Completion::new(unsafe { transfer(libc::SYS_sendto, fd, buffer, len, SEND_FLAGS) })
         }
         SocketOperation::SendMessage { message } => {
             // SAFETY: guaranteed by the caller.
@@ -80,9 +79,17 @@ pub(super) unsafe fn try_socket_operation(
 /// `buffer` must point to `len` bytes that nothing else uses.
 unsafe fn receive(fd: RawFd, buffer: *mut u8, len: u32) -> Completion {
     // SAFETY: guaranteed by the caller.
-    let result =
-        result_of(unsafe { libc::recv(fd, buffer.cast(), len as usize, libc::MSG_DONTWAIT) });
+    let result = unsafe { transfer(libc::SYS_recvfrom, fd, buffer, len, libc::MSG_DONTWAIT) };
     Completion { has_more: u32::try_from(result) == Ok(len), ..Completion::new(result) }
+}
+
+/// `sendto` or `recvfrom` without an address, and without the work of libc for threads that may be cancelled.
+///
+/// # Safety
+/// `buffer` must point to `len` bytes that the call may access.
+unsafe fn transfer(call: libc::c_long, fd: RawFd, buffer: *const u8, len: u32, flags: i32) -> i32 {
+    // SAFETY: guaranteed by the caller.
+    result_of(unsafe { libc::syscall(call, fd, buffer, len as usize, flags, 0_usize, 0_usize) })
 }
 
 /// Executes an operation and waits for it. Returns its result or a negated error number.

@@ -130,7 +130,14 @@ impl Driver {
 
     /// Runs the shard until the broker shuts down and everything has been written to disk. Starts `serve` once the
     /// broker is registered.
-    pub async fn run(mut self, mut serve: Option<ServerTask>) -> ShardShutdown {
+    pub async fn run(self, serve: Option<ServerTask>) -> ShardShutdown {
+        // In the caller's task, each wake-up would pass through all futures that have started the shard.
+        let ended = Rc::new(Slot::default());
+        self.env.clone().spawn(self.run_task(serve, Rc::clone(&ended)));
+        ended.take().await
+    }
+
+    async fn run_task(mut self, mut serve: Option<ServerTask>, ended: Rc<Slot<ShardShutdown>>) {
         let env = self.env.clone();
         env.spawn(write_commits(
             Rc::clone(&self.commits),
@@ -172,6 +179,10 @@ impl Driver {
             self.shard = self.client.take_back();
         }
         timer.set(env.sleep_until(Nanos::NEVER));
+        ended.put(self.shut_down().await);
+    }
+
+    async fn shut_down(mut self) -> ShardShutdown {
         self.stop().await;
         self.serve_guests().await;
         self.commits.put(None);

@@ -286,7 +286,7 @@ impl<W> Partition<W> {
         self.rolled_bytes += self.active().bytes();
         self.active_mut().next_offset = base_offset;
         let next = OpenSegment::new(base_offset, index_rules(&self.config));
-        self.open.push_back(next);
+        self.open.push(next);
     }
 }
 

@@ -275,11 +275,11 @@ impl<W> Partition<W> {
     /// Seals the oldest segment if it is no longer active and all of it is in its file. Returns what completes its
     /// other files. Its memory is released.
     pub fn seal(&mut self) -> Option<Seal> {
-        let oldest = self.open.front()?;
+        let oldest = self.open.first()?;
         if self.open.len() < 2 || oldest.unwritten_bytes() > 0 || oldest.is_writing {
             return None;
         }
-        let mut closed = self.open.pop_front()?;
+        let mut closed = self.open.remove(0);
         self.sealed.push(closed.to_sealed());
         Some(Self::seal_of(&mut closed))
     }

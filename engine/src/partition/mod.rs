@@ -28,7 +28,6 @@ pub mod tier;
 mod transactions;
 mod unreplicated;
 
-use std::collections::VecDeque;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -145,7 +144,7 @@ pub struct Partition<W> {
     rolled_bytes: u64,
     sealed: SealedSegments,
     /// Segments with records in memory, oldest first. The last one is active, the others are being sealed.
-    open: VecDeque<OpenSegment>,
+    open: Vec<OpenSegment>,
 }
 
 impl<W> Partition<W> {
@@ -226,7 +225,7 @@ impl<W> Partition<W> {
             reserved_bytes: 0,
             rolled_bytes: 0,
             sealed: SealedSegments::new(sealed),
-            open: VecDeque::from([active]),
+            open: vec![active],
         }
     }
 
@@ -256,11 +255,11 @@ impl<W> Partition<W> {
     /// The segment that receives appends.
     #[must_use]
     pub fn active(&self) -> &OpenSegment {
-        self.open.back().expect("there is always an active segment")
+        self.open.last().expect("there is always an active segment")
     }
 
     fn active_mut(&mut self) -> &mut OpenSegment {
-        self.open.back_mut().expect("there is always an active segment")
+        self.open.last_mut().expect("there is always an active segment")
     }
 
     /// Sealed segments, oldest first.

@@ -14,7 +14,7 @@ impl<W> Partition<W> {
     }
 
     pub(super) fn first_open_segment(&self) -> Offset {
-        self.open.front().map_or(self.offsets.log_end(), |first| first.base_offset)
+        self.open.first().map_or(self.offsets.log_end(), |first| first.base_offset)
     }
 
     /// Keeps retention and the log cleaner away from the segments from this base offset on, until [`Self::finish_cleaning`].

@@ -267,7 +267,7 @@ impl<W> Partition<W> {
     /// When the first record after the sealed segments was appended. For a recovered one, only its timestamp tells.
     #[must_use]
     pub fn unsealed_since_ms(&self) -> Option<TimestampMs> {
-        let oldest = self.open.front().filter(|segment| segment.bytes() > 0)?;
+        let oldest = self.open.first().filter(|segment| segment.bytes() > 0)?;
         let appended = oldest.first_append_ms.unwrap_or(oldest.modified_ms);
         let is_recovered = self.open.iter().map(|it| it.bytes()).sum::<u64>() > self.appended_bytes;
         let stamped = oldest.first_timestamp.filter(|time| is_recovered && *time >= 0);

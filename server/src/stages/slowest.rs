@@ -45,9 +45,8 @@ impl SlowProduce {
 #[derive(Debug)]
 struct SecondBucket {
     number: u64,
-    requests: Vec<SlowProduce>,
-    /// Only slower requests are added once the bucket is full. Nanoseconds.
-    threshold_ns: u64,
+    /// With their durations in nanoseconds, the slowest first.
+    requests: Vec<(u64, SlowProduce)>,
 }
 
 /// The slowest requests of each of the last [`SLOW_SECONDS`] seconds in which there were any.
@@ -66,27 +65,23 @@ impl SlowestRequests {
             let oldest = if is_full { self.seconds.pop_front() } else { None };
             let mut requests = oldest.map_or_else(Vec::new, |second| second.requests);
             requests.clear();
-            self.seconds.push_back(SecondBucket { number, requests, threshold_ns: 0 });
+            self.seconds.push_back(SecondBucket { number, requests });
         }
         let Some(second) = self.seconds.back_mut() else { return };
-        if second.requests.len() < SLOW_REQUESTS_PER_SECOND {
-            second.requests.push(slow());
-        } else if total_ns <= second.threshold_ns {
+        if second.requests.len() == SLOW_REQUESTS_PER_SECOND
+            && second.requests.pop_if(|(least_ns, _)| *least_ns < total_ns).is_none()
+        {
             return;
-        } else if let Some(least) = second.requests.iter_mut().min_by_key(|slow| slow.total_ns()) {
-            *least = slow();
         }
-        if second.requests.len() == SLOW_REQUESTS_PER_SECOND {
-            let least = second.requests.iter().map(SlowProduce::total_ns).min();
-            second.threshold_ns = least.unwrap_or_default();
-        }
+        let at = second.requests.partition_point(|(kept_ns, _)| *kept_ns >= total_ns);
+        second.requests.insert(at, (total_ns, slow()));
     }
 
     /// The kept requests with a response after `from`, in no particular order.
     #[must_use]
     pub fn since(&self, from: Nanos) -> Vec<SlowProduce> {
         let requests = self.seconds.iter().flat_map(|second| &second.requests);
-        requests.filter(|slow| slow.responded > from).cloned().collect()
+        requests.map(|(_, slow)| slow).filter(|slow| slow.responded > from).cloned().collect()
     }
 }
 

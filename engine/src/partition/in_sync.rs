@@ -43,6 +43,8 @@ pub struct Follower {
     idle_end: Option<Offset>,
     /// The time of its last fetch, and the end of the leader's log then.
     last_fetch: Option<(Nanos, Offset)>,
+    /// Such a time and end that the offset of its last fetch has reached. They count when the records are on its disk.
+    received: Option<(Nanos, Offset)>,
     /// The high watermark that it has last read, or -1.
     high_watermark: Offset,
 }
@@ -56,7 +58,7 @@ pub struct FollowerFetch {
     pub broker_epoch: i64,
     /// Whether the metadata allow it to become in sync.
     pub is_eligible: bool,
-    /// The end of the records that it has received. It fetches again only when they are on its disk.
+    /// The end of the records that it has received. It may still fail to store them.
     pub offset: Offset,
     /// The end of its log on its disk.
     pub log_end: Offset,
@@ -82,19 +84,23 @@ impl Follower {
             caught_up_at: is_in_sync.then_some(now),
             idle_end: None,
             last_fetch: None,
+            received: None,
             high_watermark: -1,
         }
     }
 
     fn record(&mut self, fetch: &FollowerFetch, leader_end: Offset) {
-        if fetch.offset >= leader_end {
-            self.caught_up_at = Some(fetch.now);
-            self.idle_end = Some(leader_end);
-        } else if let Some((at, earlier_end)) = self.last_fetch
-            && fetch.offset >= earlier_end
+        // Under constant load, it never has more than there was when it fetched before.
+        let ends = [Some((fetch.now, leader_end)), self.last_fetch];
+        let received = ends.into_iter().flatten().find(|(_, end)| *end <= fetch.offset);
+        for (at, end) in std::mem::replace(&mut self.received, received).into_iter().chain(received)
         {
-            // It has everything that there was when it fetched before. Under constant load it never has more.
-            self.caught_up_at = self.caught_up_at.max(Some(at));
+            if end <= fetch.log_end {
+                self.caught_up_at = self.caught_up_at.max(Some(at));
+            }
+        }
+        if fetch.log_end >= leader_end {
+            self.idle_end = Some(leader_end);
         }
         self.last_fetch = Some((fetch.now, leader_end));
         self.broker_epoch = Some(fetch.broker_epoch);

@@ -192,6 +192,22 @@ fn a_follower_that_fetches_ahead_stays_in_sync_and_acknowledges_only_what_it_has
 }
 
 #[test]
+fn a_follower_that_fetches_ahead_but_stores_nothing_leaves() {
+    let mut shard = leader(&ALL_IN_SYNC, 1);
+    assert_eq!(proposals(&mut shard, S), None);
+    shard.append(S, 1, &[(0, 10)]);
+    shard.commit_all(S);
+    let follower = FollowerId { broker: 2, broker_epoch: epoch_of(2) };
+    for at in (1..=60).map(|second| second * S) {
+        fetch(&mut shard, at, 3, 1);
+        fetch(&mut shard, at, 2, 0);
+        read(&mut shard, at, ReadItem { unflushed_offsets: 1, ..item(1, 0) }, follower).unwrap();
+        shard.event(at, Event::Tick);
+    }
+    assert_eq!(taken_proposals(&mut shard), change(0, &[(1, 101), (3, 103)]));
+}
+
+#[test]
 fn followers_wait_for_appends_and_not_for_their_flush() {
     let mut shard = leader(&ALL_IN_SYNC, 1);
     fetch(&mut shard, S, 2, 0);

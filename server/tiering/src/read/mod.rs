@@ -47,7 +47,8 @@ const BLOCK_BYTES: usize = 2 << 20;
 const BLOCKS_MIN: usize = 12;
 /// Downloads are few, and each waits for the latency of the store. So blocks grow if [`LARGE_BLOCKS_MIN`] of them still fit.
 const LARGE_BLOCK_BYTES_MAX: usize = 8 << 20;
-const LARGE_BLOCKS_MIN: usize = 24;
+/// Enough to read ahead in about 36 partitions.
+const LARGE_BLOCKS_MIN: usize = 96;
 /// How long a download waits for its reader before it may be evicted.
 pub const PROTECTION_MS: u64 = 2_000;
 const WARNING_INTERVAL_MS: u64 = 10_000;

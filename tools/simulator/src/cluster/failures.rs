@@ -89,8 +89,14 @@ impl Failures {
         while let Some(first) = self.events.first_entry().filter(|first| first.key().0 <= now) {
             match first.remove() {
                 Event::Fail => {
+                    let rng = &cluster.context.rng;
+                    if let Some(target) = rng.choose(&cluster.targets.borrow())
+                        && rng.chance_percent(30)
+                    {
+                        cluster.append_backlog(*target);
+                    }
                     self.fail(now, cluster);
-                    let pause_ms = cluster.context.rng.log_uniform(INTERVAL_MS_MAX);
+                    let pause_ms = rng.log_uniform(INTERVAL_MS_MAX);
                     self.plan(now.plus_ms(pause_ms), Event::Fail);
                 }
                 Event::StartNode(id) => {

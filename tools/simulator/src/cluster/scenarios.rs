@@ -21,6 +21,7 @@ pub const SCENARIOS: u64 = Scenario::ALL.len() as u64;
 const WARM_UP_MS: u64 = 300;
 /// How long a step of a scenario may take: a session ends, and a registration is repeated. Milliseconds.
 pub(super) const STEP_MS_MAX: u64 = 3 * SESSION_MS;
+const BACKLOG_BATCHES: usize = 16;
 /// How long a broker is isolated. Leaders check their followers twice in `replica.lag.time.max.ms`.
 const ISOLATION_MS: u64 = LAG_MS_MAX * 5 / 2;
 /// How long a coordinator takes to read a part of its log. Milliseconds.
@@ -86,7 +87,7 @@ impl Cluster {
             Scenario::MoveDuringLoad => self.move_loading_coordinator(),
             // The first topic has `min.insync.replicas=1`.
             Scenario::LostShrink => self.lose_shrink_proposal(targets[0].id),
-            Scenario::PowerCutDuringStall => self.cut_power_of_slow_follower(target.id),
+            Scenario::PowerCutDuringStall => self.cut_power_of_slow_follower(*target),
             // The last topic has `min.insync.replicas=2`.
             Scenario::EligibleLeader => {
                 let id = targets[targets.len() - 1].id;
@@ -103,6 +104,13 @@ impl Cluster {
         for client in self.brokers().iter().filter_map(Machine::client) {
             targets.iter().for_each(|to| append_late(&self.context, client.clone(), *to));
         }
+    }
+
+    /// Hands the leader so many batches at once that followers with small fetches fetch ahead of their disks.
+    pub(super) fn append_backlog(&self, to: Target) -> Option<()> {
+        let client = self.machine(self.history.partition(to.id)?.leader)?.client()?;
+        (0..BACKLOG_BATCHES).for_each(|_| append_late(&self.context, client.clone(), to));
+        Some(())
     }
 
     /// The leader of a partition, and the machine of one of its followers.
@@ -268,10 +276,11 @@ impl Cluster {
     }
 
     /// The disk of a follower stalls, the other brokers fail, and the follower loses power as the last in-sync replica.
-    fn cut_power_of_slow_follower(&self, id: TopicPartition) -> Option<()> {
-        let (_, follower) = self.leader_and_follower(id)?;
+    fn cut_power_of_slow_follower(&self, target: Target) -> Option<()> {
+        let (_, follower) = self.leader_and_follower(target.id)?;
         self.note(FailureKind::PowerCutDuringStall, || format!("broker {}", follower.id));
         follower.sim.add_fault(FaultRule::Every(String::new(), stall(STEP_MS_MAX)));
+        self.append_backlog(target);
         self.wait(LAG_MS_MAX / 2);
         self.cut_power_after_others_fail(follower)
     }

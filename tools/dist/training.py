@@ -10,14 +10,25 @@ from project import HERE, BuildError, run
 # What records pass through. Those parts of them that no workload runs are optimized for size.
 PACKAGES = ("millrace", "millrace-base", "millrace-engine", "millrace-formats", "millrace-io", "millrace-protocol")
 SINGLE_RECORDS = "producers-1 --rate 1500 --record-size 100 --linger 0ms --idempotent --duration 10s"
-# Scenarios of millrace-bench with their flags. None of them needs root.
+# The counts of these workloads are multiplied. Otherwise the loops over records outweigh the code that runs once for each request.
+SINGLE_RECORDS_WEIGHT = 10
+SMALL_SEGMENTS = "--topic-config segment.bytes=8388608 --topic-config file.delete.delay.ms=100"
+RETENTION = f"{SMALL_SEGMENTS} --topic-config retention.bytes=8388608"
+# The same code must run on every machine. Without io_uring, the broker refuses to start.
+SETTINGS = "millrace.shards=1 millrace.io.backend=io_uring log.retention.check.interval.ms=200 log.cleaner.backoff.ms=200"
+# Scenarios of millrace-bench with their flags, and further settings of the broker. None of them needs root.
 WORKLOADS = (
-    SINGLE_RECORDS,
-    f"{SINGLE_RECORDS} --partitions 1 --millrace-override millrace.io.backend=epoll",
-    f"{SINGLE_RECORDS} --millrace-override millrace.shards=4",
-    "small-produce", "bulk-produce", "keyed-small", "retention", "tls-produce", "tls-consume", "replay-recent", "catch-up",
-    "app", "app-moderate", "app-shards", "app-lz4", "app-zstd", "app-gzip", "app-snappy", "transactions-64", "queue-latency", "acls",
-    "cluster", "cluster-app", "cluster-app --millrace-override millrace.shards=4",
+    (SINGLE_RECORDS, ""),
+    (SINGLE_RECORDS, "millrace.shards=4"),
+    (f"{SINGLE_RECORDS} --partitions 1", "millrace.io.backend=epoll"),
+    (f"{SINGLE_RECORDS} --consumers 0", "millrace.io.backend=epoll"),
+    *((f"{name} {RETENTION}", "") for name in ("small-produce", "bulk-produce", "tls-produce", "acls", "transactions-64", "cluster")),
+    *((f"{name} {RETENTION}", "") for name in ("app", "app-lz4", "app-zstd", "app-gzip", "app-snappy", "cluster-app")),
+    (f"app {RETENTION}", "millrace.shards=15"),
+    (f"cluster-app {RETENTION}", "millrace.shards=4 replica.fetch.response.max.bytes=65536"),
+    (f"bulk-produce {SMALL_SEGMENTS} --rate 50MB/s --keys zipf:10000 --topic-config cleanup.policy=compact", ""),
+    ("catch-up --prefill 512MiB", "millrace.read.cache.bytes=0"),
+    *((name, "") for name in ("app-moderate", "keyed-small", "queue-latency", "tls-consume", "replay-recent")),
 )
 
 
@@ -45,15 +56,21 @@ def train(programs: Path, merger: Path) -> Path:
     # The system's temporary directory may be in memory, without direct I/O.
     with tempfile.TemporaryDirectory(prefix="training-", dir=programs) as directory:
         work = Path(directory)
-        for number, workload in enumerate(WORKLOADS):
-            print(f"training with {workload}", flush=True)
+        inputs: list[str] = []
+        for number, (workload, settings) in enumerate(WORKLOADS):
+            print(f"training with {workload} {settings}", flush=True)
             name, *flags = workload.split()
+            overrides = dict(setting.split("=") for setting in f"{SETTINGS} {settings}".split())
+            flags += [f"--millrace-override={key}={value}" for key, value in overrides.items()]
             run([programs / "millrace-bench", "scenario", name, "--millrace", "--millrace-program", programs / "millrace",
                  "--data-dir", work, "--out", work / "results", "--warmup", "0s", "--duration", "4s", *flags],
                 environment={"LLVM_PROFILE_FILE": str(work / f"{number}-%p.profraw")})
-            if not any(path.stat().st_size for path in work.glob(f"{number}-*.profraw")):
+            counts = [path for path in work.glob(f"{number}-*.profraw") if path.stat().st_size]
+            if not counts:
                 raise BuildError(f"the broker has written no counts for {workload}")
-        run([merger, "merge", "--output", merged, *work.glob("*.profraw")])
+            weight = SINGLE_RECORDS_WEIGHT if workload.startswith(SINGLE_RECORDS) else 1
+            inputs += [f"--weighted-input={weight},{path}" for path in counts]
+        run([merger, "merge", "--output", merged, *inputs])
     return merged
 
 

@@ -225,7 +225,8 @@ mod tests {
         assert_eq!(sums, [20, 40, 10, 230, 14]);
         assert_eq!(stages.produce.total.sum_ns(), 314);
         assert_eq!(stages.produce.total.count(), 2);
-        let slowest = stages.slowest.since(Nanos(0));
+        let mut slowest = stages.slowest.since(Nanos(0));
+        slowest.sort_by_key(|slow| slow.responded);
         assert_eq!(slowest.len(), 2);
         assert_eq!((slowest[1].total_ns(), &*slowest[1].client_id), (207, "me"));
     }

@@ -9,7 +9,7 @@ from check import FRESH, Context, check, expect
 # `follow` consists of two requests. On a slow machine, each Produce enters the list of the slowest ones, which allocates.
 ALLOCATIONS = {1: {"produce": 4, "fetch": 3, "follow": 9}, 15: {"produce": 4, "fetch": 4, "follow": 10}}
 # With one shard, for the profile `checked` on x86-64. With more shards, the number of wake-ups depends on the load of the machine.
-INSTRUCTIONS = {"produce": 150_000, "fetch": 92_000}
+INSTRUCTIONS = {"produce": 137_000, "fetch": 92_000}
 
 
 def expect_budgets(context: Context, shards: int) -> None:

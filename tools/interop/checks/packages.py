@@ -17,6 +17,7 @@ from pathlib import Path
 
 import builds
 import provision
+import request_costs
 from check import FRESH, Context, check, expect
 from client import run
 from overlay_system import OverlaySystem
@@ -28,6 +29,8 @@ ONLY = {"stage": FRESH, "targets": ("millrace",)}
 BUILD = ROOT / "tools" / "dist" / "build"
 PROGRAMS = ("millrace", "millrace-bench", "millrace-tools")
 HOST = platform.machine()
+# On x86-64. Each training gives other counts, but a broker without one needs more.
+TRAINED_INSTRUCTIONS = {"produce": 21_000, "fetch": 12_200}
 DEBIAN_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 HOURS = 3600
 COMPLETE = """source "$0"; COMP_WORDS=(millrace-tools topics --replicat) COMP_CWORD=2
@@ -243,6 +246,15 @@ def oldest_glibc(architecture):
     return [f"qemu-{architecture}", "-L", root]
 
 
+def expect_trained(context: Context, program: Path) -> None:
+    broker = context.fresh(name="counted")
+    broker.binary = program
+    costs = request_costs.measure(broker, 1)
+    for name, budget in TRAINED_INSTRUCTIONS.items():
+        context.note(f"{name}: {costs[name].instructions} instructions")
+        expect(0 < costs[name].instructions <= budget, f"{name} may take {budget} instructions: {costs}")
+
+
 def release(architecture: str, context: Context) -> None:
     output = Path(os.environ.get("INTEROP_DIST", context.work / "dist")).resolve()
     if "INTEROP_DIST" not in os.environ:
@@ -253,6 +265,8 @@ def release(architecture: str, context: Context) -> None:
         expect(" main\n" in run(["nm", prefix / "bin/millrace"])[0], "the broker has no symbols for backtraces")
         expect_working_prefix(context, prefix, oldest_glibc(architecture))
         shutil.rmtree(context.work / "data")
+        if architecture == HOST == "x86_64":
+            expect_trained(context, prefix / "bin/millrace")
     package = only_file(output, f"*_{DEBIAN_ARCHITECTURES[architecture]}.deb")
     provision.package("lintian", "lintian")
     run(["lintian", "--fail-on", "error,warning", package], seconds=600)
@@ -263,5 +277,5 @@ def release(architecture: str, context: Context) -> None:
 
 
 for each in DEBIAN_ARCHITECTURES:
-    check(f"packages: a release build works with glibc 2.28 on {each}", needs=("kcat", "overlay"), long=True, seconds=2 * HOURS,
-          **ONLY)(functools.partial(release, each))
+    check(f"packages: a release build works with glibc 2.28 on {each}", needs=("kcat", "overlay", "valgrind"), long=True,
+          seconds=2 * HOURS, **ONLY)(functools.partial(release, each))

@@ -1,6 +1,7 @@
 """Profile-guided optimization: runs workloads on a broker that counts its branches, and compiles the programs with these counts."""
 
 import dataclasses
+import sys
 import tempfile
 from pathlib import Path
 
@@ -36,10 +37,7 @@ def profile_merger() -> Path:
     """Installs llvm-profdata if it is missing. It must have the LLVM version of rustc."""
     program = Path(run(["rustc", "--print", "target-libdir"]).strip()).parent / "bin" / "llvm-profdata"
     if not program.exists():
-        try:
-            run(["rustup", "component", "add", "llvm-tools"])
-        except (BuildError, OSError) as error:
-            raise BuildError(f"{error}\ninstall the Rust component llvm-tools, or build with --no-training") from error
+        run(["rustup", "component", "add", "llvm-tools"])
     return program
 
 
@@ -76,6 +74,11 @@ def train(programs: Path, merger: Path) -> Path:
 
 def compile_trained(compiler: Compiler, profile: str) -> Path:
     """Returns the directory of the programs. The compiler must be that for this machine."""
-    merger = profile_merger()
-    counts = train(with_flag(compiler, profile, "-Cprofile-generate").compile(profile), merger)
+    try:
+        merger = profile_merger()
+        counts = train(with_flag(compiler, profile, "-Cprofile-generate").compile(profile), merger)
+    except (BuildError, OSError) as error:
+        print(f"warning: cannot train the broker, so it will be slower (--no-training skips the attempt): {error}", file=sys.stderr)
+        compiler.clean(profile, PACKAGES)
+        return compiler.compile(profile)
     return with_flag(compiler, profile, f"-Cprofile-use={counts}").compile(profile)

@@ -79,8 +79,15 @@ def find_the_stuck_consumer(tab: ConsoleTab) -> None:
 def find_a_record(tab: ConsoleTab) -> None:
     tab.click("Topics")
     tab.click(TOPIC)
+    # On a busy machine, keys arrive before the form's first frame.
+    tab.value("""void new MutationObserver((_, observer) => {
+        const input = document.querySelector('input[placeholder=Text]');
+        if (!input) return;
+        observer.disconnect();
+        input.value = 'order-17';
+        input.dispatchEvent(new Event('input'));
+    }).observe(document.body, { childList: true, subtree: true })""")
     tab.click("Records", "nav")
-    tab.fill("Search", "order-17")
     tab.choose("In", "exact_key")
     tab.click("Show")
     tab.sees("1 record,", "7017")

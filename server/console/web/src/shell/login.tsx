@@ -1,7 +1,7 @@
 // Logging in and out.
 
 import type { ComponentChildren } from "preact";
-import { useEffect, useState } from "preact/hooks";
+import { useLayoutEffect, useState } from "preact/hooks";
 import { ApiError, get, post, SESSION_KEY } from "../api/client";
 import type { Login, Session } from "../api/session";
 import { remember } from "../storage";
@@ -23,7 +23,7 @@ export function LoginForm({ mechanisms }: { mechanisms: string[] }) {
   const [token, setToken] = useState("");
   const [isBusy, setBusy] = useState(false);
   const [error, setError] = useState<ApiError>();
-  useEffect(() => {
+  useLayoutEffect(() => {
     document.title = "Log in · millrace";
     document.querySelector("input")?.focus();
   }, [method]);

@@ -1,7 +1,7 @@
 // Every change goes through one dialog, which shows its preview, its loss and its command before it is made.
 
 import type { ComponentChildren } from "preact";
-import { useEffect, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useState } from "preact/hooks";
 import { ApiError, type Change, post } from "../api/client";
 import { Command } from "./code";
 import { announce, Dialog, type DialogProps } from "./dialog";
@@ -61,7 +61,7 @@ export function ChangeDialog<R = Change>({ action, path, body, done, onDone, pre
   const [typed, setTyped] = useState("");
   const [isBusy, setBusy] = useState(false);
   const [failure, setFailure] = useState<ApiError>();
-  useEffect(() => setFailure(undefined), [isCurrent]);
+  useLayoutEffect(() => setFailure(undefined), [isCurrent]);
   // Users cannot type a control character, so the name is compared as it is shown.
   const name = plan?.confirm == null ? null : visible(plan.confirm);
   const isReady = plan && isCurrent && !isBusy && (name === null || typed === name);

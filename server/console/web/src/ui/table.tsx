@@ -1,7 +1,7 @@
 // Tables with a filter, an order, pages and an export, computed either in the browser or by the server.
 
 import type { ComponentChildren } from "preact";
-import { useEffect, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useState } from "preact/hooks";
 import { ApiError, get, type Params } from "../api/client";
 import { announce } from "./dialog";
 import { exportCsv } from "./download";
@@ -51,7 +51,7 @@ export function Table<T>({ rows, empty, tools, actions, ...layout }: TableProps<
   const [filter, setFilter] = useState("");
   const [order, setOrder] = useState<Order>({ sort: "", descending: false });
   const [wantedPage, setPage] = useState(1);
-  useEffect(() => setPage(1), [filter, order]);
+  useLayoutEffect(() => setPage(1), [filter, order]);
   if (!rows.length) return <>{empty}</>;
 
   const columns = layout.columns.map((column) => ({ ...column, sort: column.value && column.label }));
@@ -134,7 +134,7 @@ function Toolbar({ label, filter, actions, onFilter, onExport }: ToolbarProps) {
     if (settled !== filter) onFilter(settled);
   }, [settled]);
   // A link or the back button can change the filter too.
-  useEffect(() => {
+  useLayoutEffect(() => {
     if (settled !== filter) setTyped(filter);
   }, [filter]);
   return (

@@ -1,7 +1,7 @@
 // The form that selects records. What it has submitted is in the URL.
 
 import type { ComponentChildren } from "preact";
-import { useEffect, useState } from "preact/hooks";
+import { useLayoutEffect, useState } from "preact/hooks";
 import type { RecordQuery } from "../../api/records";
 import { NUMBER_FORMATS } from "../../decode/numbers";
 import { Button, Form, format, Input, Select, setParams, useParam, useSession } from "../../ui";
@@ -50,7 +50,8 @@ export function FilterForm({ onSubmit, children }: { onSubmit: () => void; child
   const filters = useFilters();
   const { hides_contents } = useSession();
   const [edits, setEdits] = useState<Partial<Filters>>({});
-  useEffect(() => setEdits({}), [JSON.stringify(filters)]);
+  // An ordinary effect runs after the next frame, and would discard what was typed until then.
+  useLayoutEffect(() => setEdits({}), [JSON.stringify(filters)]);
   const draft = { ...filters, ...(filters.from === "time" && { at: localTime(Number(filters.at)) }), ...edits };
   const field = (name: keyof Filters) => ({ value: draft[name], onChange: (text: string) => setEdits((it) => ({ ...it, [name]: text })) });
 

@@ -9,8 +9,10 @@ use bytes::{Buf, Bytes};
 
 use super::core::Ring;
 use super::descriptor::SharedFd;
+use super::epoll::send_now;
 use super::op::{Op, Payload};
-use super::operation::SocketOperation;
+use super::operation::{Completion, SocketOperation};
+use super::queues::Backend;
 use super::transfer_lock::TransferLock;
 
 /// Slices in one operation at most (`UIO_MAXIOV` of the kernel).
@@ -36,11 +38,22 @@ pub(super) struct SendHalf {
     socket: SharedFd,
     lock: TransferLock,
     spare_header: Cell<Option<Box<Header>>>,
+    /// The [`Ring::polls`] at the last send without an operation.
+    last_direct_send: Cell<Option<u64>>,
 }
 
 impl SendHalf {
     pub(super) fn new(ring: Ring, socket: SharedFd) -> Self {
-        Self { ring, socket, lock: TransferLock::default(), spare_header: Cell::new(None) }
+        let (lock, spare_header, last_direct_send) = Default::default();
+        Self { ring, socket, lock, spare_header, last_direct_send }
+    }
+
+    /// With epoll, an operation would only postpone the same system call. A second send in one poll still needs one, so that its task yields.
+    fn send_directly(&self, parts: &[Bytes]) -> Option<Completion> {
+        let [part] = parts else { return None };
+        let poll = Some(self.ring.polls());
+        (self.ring.backend() == Backend::Epoll && self.last_direct_send.replace(poll) != poll)
+            .then(|| send_now(self.socket.as_raw_fd(), part))
     }
 
     fn start(&self, parts: Vec<Bytes>) -> Op<SendPayload> {
@@ -76,12 +89,18 @@ impl SendHalf {
     pub(super) async fn send(&self, mut parts: Vec<Bytes>) -> io::Result<Vec<Bytes>> {
         let guard = self.lock.try_lock(true)?;
         let mut left: usize = parts.iter().map(Bytes::len).sum();
+        let mut direct = self.send_directly(&parts);
         while left > 0 {
-            let (completion, SendPayload(returned, header)) = self.start(parts).await;
-            parts = returned;
-            if header.as_ref().is_some_and(|it| it.iovecs.capacity() <= KEPT_IOVECS_MAX) {
-                self.spare_header.set(header);
-            }
+            let completion = if let Some(completion) = direct.take() {
+                completion
+            } else {
+                let (completion, SendPayload(returned, header)) = self.start(parts).await;
+                parts = returned;
+                if header.as_ref().is_some_and(|it| it.iovecs.capacity() <= KEPT_IOVECS_MAX) {
+                    self.spare_header.set(header);
+                }
+                completion
+            };
             let count = if completion.is_retry() { 0 } else { completion.count()? };
             left -= count;
             if left > 0 {

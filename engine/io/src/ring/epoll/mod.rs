@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use self::file_threads::FileThreads;
 use self::sockets::Sockets;
+pub(super) use self::system_calls::send_now;
 use super::buffers::BufferRing;
 use super::operation::{Completion, Completions, Operation, WaitMode};
 use super::options::RingOptions;

@@ -260,6 +260,19 @@ fn concurrent_receives_are_rejected() {
 }
 
 #[test]
+fn epoll_sends_at_once_but_a_task_that_keeps_sending_yields() {
+    on_backend(Backend::Epoll, small_ring(), async |env| {
+        let (client, server) = connected_pair(&env).await;
+        poll_once(client.send(vec![Bytes::from_static(b"one")])).await.unwrap().unwrap();
+        let mut second = Box::pin(client.send(vec![Bytes::from_static(b"two")]));
+        assert!(poll_once(&mut second).await.is_none());
+        second.await.unwrap();
+        let (received, _) = server.recv_into(BytesMut::with_capacity(6), 6).await.unwrap();
+        assert_eq!(&*received, b"onetwo");
+    });
+}
+
+#[test]
 fn connection_cannot_send_after_a_dropped_send() {
     on_shard(small_ring(), async |env| {
         let (_client, server) = connected_pair(&env).await;

@@ -85,12 +85,12 @@ impl<W> Partition<W> {
             .count()
     }
 
-    /// The number of segments whose files can be deleted. The last sealed segment is kept until the active one has a file,
-    /// because without any file the end of the log would be forgotten.
+    /// The number of segments whose files can be deleted. The last sealed segment is kept until the active one has a file
+    /// or later records are durable, because a crash would otherwise lose the end offset of the log.
     fn count_deletable(&self) -> usize {
-        let active = self.active();
-        // Without a file, a tiered log would also lose its producers.
-        let has_successor = active.has_file || (active.bytes() > 0 && !self.tier.is_on());
+        let is_continued =
+            self.sealed.last().is_some_and(|last| last.next_offset < self.offsets.durable());
+        let has_successor = self.active().has_file || (is_continued && !self.tier.is_on());
         self.sealed.len().saturating_sub(usize::from(!has_successor))
     }
 
@@ -129,6 +129,19 @@ mod tests {
         assert!(!partition.roll_if_expired(9_999), "an empty segment does not expire");
         append(&mut partition, 2_000, 2_000);
         assert_eq!(partition.offsets.log_end(), 3);
+    }
+
+    #[test]
+    fn last_file_is_kept_until_a_later_record_is_durable() {
+        let mut partition = partition(config(500, -1));
+        append(&mut partition, 1_000, 1_000);
+        flush(&mut partition);
+        assert!(partition.roll_if_expired(2_000));
+        assert!(partition.seal().is_some());
+        append(&mut partition, 2_000, 2_000);
+        assert!(partition.take_expired_segments(2_000).is_empty());
+        partition.advance_durable(2);
+        assert_eq!(partition.take_expired_segments(2_000).len(), 1);
     }
 
     #[test]

@@ -273,7 +273,7 @@ fn slow_partition_keeps_no_spare() {
 }
 
 #[test]
-fn deletion_that_overtakes_a_seal_leaves_no_index() {
+fn deletion_right_after_a_seal_leaves_no_index() {
     simulate(4, async |env| {
         let mut shard = filled_shard(&env, SEGMENT_BYTES).await;
         delete_first(&shard).await;

@@ -31,6 +31,20 @@ impl ProducerStates {
         }
     }
 
+    /// Takes over the producers of which `recorded`, the state at the same offset, remembers more.
+    pub fn complete_from(&mut self, recorded: Self) {
+        for (id, producer) in recorded.by_id {
+            if self.get(id).is_some_and(|known| known.batches().len() >= producer.batches().len()) {
+                continue;
+            }
+            let replaced = self.by_id.insert(id, producer);
+            if let Some(first) = replaced.and_then(|it| it.transaction_first_offset) {
+                self.open.remove(&first);
+            }
+            self.open.extend(producer.transaction_first_offset.map(|first| (first, id)));
+        }
+    }
+
     /// The entries of a snapshot at the end of the log: one for each remembered batch of a producer, oldest first. Kafka
     /// writes only the last batch, and refuses to repeat an earlier one after a restart, although its producer may not
     /// have got the response. When Kafka reads these entries, the last one of a producer counts.

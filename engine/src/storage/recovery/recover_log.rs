@@ -125,12 +125,22 @@ impl Storage {
         let bases: BTreeSet<Offset> =
             files.chain(input.redo.range(scan_from..).map(|(base, _)| *base)).collect();
         let mut examined: Vec<ExaminedSegment<EnvFile>> = Vec::new();
+        // Without a snapshot at its start, the scan misses the producers of deleted records. A later snapshot still has them.
+        let mut lacks_producers =
+            state.producer_snapshot_offset == Offset::MIN && state.next_offset > 0;
         for &base in &bases {
             let next = bases.range(base + 1..).next().copied();
             let previous = examined.last_mut().map(|examined| &mut examined.segment);
             let segment =
                 self.examine_segment(dir, input, (base, next), previous, &mut state).await?;
             let Some(segment) = segment else { break };
+            if lacks_producers
+                && input.snapshots.contains(&state.next_offset)
+                && let Some(entries) = self.read_producer_snapshot(dir, state.next_offset).await?
+            {
+                state.producers.complete_from(self.load_producers(&entries));
+                lacks_producers = false;
+            }
             self.end_transactions_without_marker(dir, next, &mut state.producers).await?;
             let snapshot = producer_snapshot::encode(&state.producers.snapshot());
             // A log may have more segments than there are descriptors. Repairing a segment opens it again.
@@ -316,16 +326,14 @@ impl Storage {
                 None => break,
             }
         }
-        let scan_from = sealed.last().map(|segment| segment.next_offset);
-        // A tiered log without segments continues with the producers of its remote part.
-        let remote_end = input.remote_epochs.as_ref().map(|_| input.first_offset);
-        let first =
-            input.segments.first().copied().or(remote_end.filter(|_| input.redo.is_empty()));
-        let scan_from = scan_from.or(first).unwrap_or(Offset::MIN);
+        // A log without segment files continues with the producers of its deleted or remote records.
+        let first = input.segments.first().or(input.redo.keys().next());
+        let first = first.copied().unwrap_or(input.first_offset);
+        let scan_from = sealed.last().map_or(first, |segment| segment.next_offset);
         let mut producers = ProducerStates::default();
         let mut producer_snapshot_offset = Offset::MIN;
         // A snapshot within a segment would hide the transactions that were aborted before it.
-        let is_base = |offset: &&Offset| input.segments.contains(offset) || first == Some(**offset);
+        let is_base = |offset: &&Offset| input.segments.contains(offset) || first == **offset;
         for &offset in input.snapshots.range(..=scan_from).rev().filter(is_base) {
             if let Some(entries) = self.read_producer_snapshot(dir, offset).await? {
                 producers = self.load_producers(&entries);
@@ -336,12 +344,7 @@ impl Storage {
         while sealed.last().is_some_and(|segment| segment.next_offset > producer_snapshot_offset) {
             sealed.pop();
         }
-        let next_offset = sealed
-            .last()
-            .map(|segment| segment.next_offset)
-            .or(input.segments.first().copied())
-            .or(input.redo.keys().next().copied())
-            .unwrap_or(input.first_offset);
+        let next_offset = sealed.last().map_or(first, |segment| segment.next_offset);
         let epochs = input.epochs.clone().unwrap_or_else(|| {
             let mut remote = input.remote_epochs.clone().unwrap_or_default();
             remote.truncate_end(next_offset);

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures_lite::future;
+use millrace_base::limits::FULL_DISK_RETRY_MS;
 use millrace_formats::types::{Nanos, Uuid};
 use millrace_io::taken_names::wait_for_removals;
 
@@ -37,6 +38,8 @@ pub(crate) async fn delete_segments(
     if dir.is_deleting_segments.replace(true) {
         return Ok(());
     }
+    // Their seals write the snapshots that preserve their producers, and earlier reads need their indexes.
+    wait_for_earlier_jobs(storage, &dir).await;
     let mut renamed = Vec::new();
     for segment in segments {
         match rename_segment(storage, &dir, segment).await {
@@ -56,9 +59,9 @@ pub(crate) async fn delete_segments(
         storage.0.open_files.evict_segment(&dir, segment.base_offset);
     }
     // What was read from a truncated file would look corrupt.
-    drop(dir.sealed_files.lock().await);
-    let is_read = segments.iter().any(|segment| dir.may_be_read(segment.base_offset));
-    for segment in segments {
+    let is_unused = wait_for_earlier_jobs(storage, &dir).await;
+    let is_read = !is_unused || segments.iter().any(|segment| dir.may_be_read(segment.base_offset));
+    for segment in segments.iter().filter(|_| is_unused) {
         if let Some(spare) = storage.keep_as_spare(&dir, segment.base_offset, recycle_ms).await {
             renamed.retain(|path| *path != spare);
         }
@@ -71,6 +74,23 @@ pub(crate) async fn delete_segments(
         Ok(())
     };
     future::try_zip(removal, expiry).await.map(drop)
+}
+
+/// Waits for the jobs that use sealed segments. Gives up and returns false on a full disk, because they may be waiting for this space.
+async fn wait_for_earlier_jobs(storage: &Storage, dir: &DirGuard) -> bool {
+    let ended = async {
+        drop(dir.sealed_files.lock().await);
+        true
+    };
+    let overdue = async {
+        loop {
+            storage.env().sleep_until(storage.env().now().plus_ms(FULL_DISK_RETRY_MS)).await;
+            if storage.must_free_space() {
+                return false;
+            }
+        }
+    };
+    future::or(ended, overdue).await
 }
 
 /// Renames the files of a segment, durably. Segments are renamed one by one, oldest first, and the log before its other
@@ -91,7 +111,7 @@ async fn rename_segment(
         let to = dir.path.join(deleted.to_string());
         match none_if_missing(env.rename(&from, &to).await) {
             Ok(Some(())) => renamed.push(to),
-            // A seal that is still running may create it.
+            // A job that is still running may create it.
             Ok(None) if matches!(kind, FileKind::OffsetIndex | FileKind::TimeIndex) => {
                 renamed.push(from)
             }

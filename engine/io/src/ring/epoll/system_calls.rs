@@ -76,7 +76,7 @@ pub(super) unsafe fn try_socket_operation(
 }
 
 /// Sends as much as the socket takes without waiting.
-pub(in crate::ring) fn send_now(fd: RawFd, bytes: &[u8]) -> Completion {
+pub(crate) fn send_now(fd: RawFd, bytes: &[u8]) -> Completion {
     let len = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
     // SAFETY: the call only reads, and no more than the slice holds.
     Completion::new(unsafe { transfer(libc::SYS_sendto, fd, bytes.as_ptr(), len, SEND_FLAGS) })

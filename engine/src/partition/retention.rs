@@ -85,13 +85,10 @@ impl<W> Partition<W> {
             .count()
     }
 
-    /// The number of segments whose files can be deleted. The last sealed segment is kept until the active one has a file
-    /// or later records are durable, because a crash would otherwise lose the end offset of the log.
+    /// The number of segments whose files can be deleted. The last sealed segment is kept until the active one has a file. The first
+    /// file tells recovery where the log begins, and thus which entries of the write-ahead log belong to deleted segments.
     fn count_deletable(&self) -> usize {
-        let is_continued =
-            self.sealed.last().is_some_and(|last| last.next_offset < self.offsets.durable());
-        let has_successor = self.active().has_file || (is_continued && !self.tier.is_on());
-        self.sealed.len().saturating_sub(usize::from(!has_successor))
+        self.sealed.len().saturating_sub(usize::from(!self.active().has_file))
     }
 
     /// Moves the log start offset forward, and returns it.
@@ -132,15 +129,17 @@ mod tests {
     }
 
     #[test]
-    fn last_file_is_kept_until_a_later_record_is_durable() {
+    fn last_file_is_kept_until_there_is_another() {
         let mut partition = partition(config(500, -1));
         append(&mut partition, 1_000, 1_000);
         flush(&mut partition);
         assert!(partition.roll_if_expired(2_000));
         assert!(partition.seal().is_some());
         append(&mut partition, 2_000, 2_000);
-        assert!(partition.take_expired_segments(2_000).is_empty());
         partition.advance_durable(2);
+        assert!(partition.take_expired_segments(2_000).is_empty());
+        assert!(partition.roll_if_expired(2_000), "the shard has to write the active segment");
+        flush(&mut partition);
         assert_eq!(partition.take_expired_segments(2_000).len(), 1);
     }
 

@@ -31,11 +31,18 @@ impl ProducerStates {
         }
     }
 
-    /// Takes over the producers of which `recorded`, the state at the same offset, remembers more.
+    /// Adds what `recorded`, the state at the same offset, knows from deleted records.
     pub fn complete_from(&mut self, recorded: Self) {
-        for (id, producer) in recorded.by_id {
-            if self.get(id).is_some_and(|known| known.batches().len() >= producer.batches().len()) {
-                continue;
+        for (id, mut producer) in recorded.by_id {
+            if let Some(&known) = self.get(id)
+                && known.batches().len() >= producer.batches().len()
+            {
+                let earlier = |first| producer.transaction_first_offset.unwrap_or(first).min(first);
+                producer = ProducerState {
+                    coordinator_epoch: known.coordinator_epoch.max(producer.coordinator_epoch),
+                    transaction_first_offset: known.transaction_first_offset.map(earlier),
+                    ..known
+                };
             }
             let replaced = self.by_id.insert(id, producer);
             if let Some(first) = replaced.and_then(|it| it.transaction_first_offset) {
@@ -68,5 +75,29 @@ impl ProducerStates {
             entries.push(entry(last, producer.last_timestamp));
         }
         entries
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn completion_restores_the_start_of_a_transaction_and_its_coordinator() {
+        let states = |coordinator_epoch, first| {
+            let mut states = ProducerStates::default();
+            states.load(&[ProducerSnapshotEntry {
+                producer_id: 7,
+                epoch: 0,
+                batch: None,
+                last_timestamp: 0,
+                coordinator_epoch,
+                transaction_first_offset: Some(first),
+            }]);
+            states
+        };
+        let (mut scanned, recorded) = (states(-1, 4), states(5, 2));
+        scanned.complete_from(states(5, 2));
+        assert_eq!((scanned.snapshot(), scanned.open), (recorded.snapshot(), recorded.open));
     }
 }

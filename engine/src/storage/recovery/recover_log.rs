@@ -134,9 +134,12 @@ impl Storage {
             let segment =
                 self.examine_segment(dir, input, (base, next), previous, &mut state).await?;
             let Some(segment) = segment else { break };
+            // Corruption or compaction may have taken the last batches of a sealed segment.
+            let end =
+                next.filter(|next| input.segments.contains(next)).unwrap_or(state.next_offset);
             if lacks_producers
-                && input.snapshots.contains(&state.next_offset)
-                && let Some(entries) = self.read_producer_snapshot(dir, state.next_offset).await?
+                && input.snapshots.contains(&end)
+                && let Some(entries) = self.read_producer_snapshot(dir, end).await?
             {
                 state.producers.complete_from(self.load_producers(&entries));
                 lacks_producers = false;

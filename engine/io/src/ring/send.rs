@@ -20,6 +20,8 @@ const IOVECS_MAX: usize = 1024;
 
 /// A connection keeps a header with room for this many slices.
 const KEPT_IOVECS_MAX: usize = 8;
+/// Larger sends are operations, so that the reactor runs between the blocks that TLS encrypts. Bytes.
+const DIRECT_SEND_BYTES_MAX: usize = 32 * 1024;
 
 /// The message header of a gathering send, and the array that it points to.
 struct Header {
@@ -52,7 +54,9 @@ impl SendHalf {
     fn send_directly(&self, parts: &[Bytes]) -> Option<Completion> {
         let [part] = parts else { return None };
         let poll = Some(self.ring.polls());
-        (self.ring.backend() == Backend::Epoll && self.last_direct_send.replace(poll) != poll)
+        let is_suitable =
+            self.ring.backend() == Backend::Epoll && part.len() <= DIRECT_SEND_BYTES_MAX;
+        (is_suitable && self.last_direct_send.replace(poll) != poll)
             .then(|| send_now(self.socket.as_raw_fd(), part))
     }
 

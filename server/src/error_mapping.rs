@@ -239,6 +239,9 @@ impl ToErrorCode for ControllerError {
             ControllerError::FencedLeaderEpoch(_) => ErrorCode::FencedLeaderEpoch,
             ControllerError::IneligibleReplica(_) => ErrorCode::IneligibleReplica,
             ControllerError::NewLeaderElected(_) => ErrorCode::NewLeaderElected,
+            ControllerError::TokenNotFound => ErrorCode::DelegationTokenNotFound,
+            ControllerError::TokenOwnerMismatch => ErrorCode::DelegationTokenOwnerMismatch,
+            ControllerError::TokenExpired => ErrorCode::DelegationTokenExpired,
             ControllerError::NotReplica(_) => ErrorCode::NotLeaderOrFollower,
             ControllerError::ElectionNotNeeded(_) => ErrorCode::ElectionNotNeeded,
             ControllerError::PreferredLeaderNotAvailable(_) => {

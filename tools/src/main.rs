@@ -133,6 +133,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    millrace_security::sasl::kerberos::adopt_java_configuration();
     let args: Vec<_> = std::env::args_os().collect();
     if let Some(code) = commands::run_if_selected(&args) {
         return code;

@@ -31,6 +31,7 @@ pub mod write_progress;
 
 pub use self::env::{Env, EnvFile};
 pub use self::file::{DirEntry, File, OpenMode, temporary_path};
+pub use self::ring::LoginWork;
 pub use self::shortage::lacks_resources;
 pub use self::sockets::{DetachedStream, EnvListener, EnvStream, Received};
 pub use self::wake::{Pause, Wake};

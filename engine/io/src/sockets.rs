@@ -96,6 +96,19 @@ impl Env {
             Self::Sim(it) => it.compute_for_client(job).await,
         }
     }
+
+    /// Like [`Self::run_blocking`], on the threads for this kind of work. Dropping the future drops a job that has not begun.
+    pub async fn run_for_login<T: Send + 'static>(
+        &self,
+        work: ring::LoginWork,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
+        match self {
+            Self::Ring(it) => it.run_for_login(work, job).await,
+            #[cfg(feature = "simulation")]
+            Self::Sim(it) => it.compute_for_client(job).await,
+        }
+    }
 }
 
 impl EnvListener {

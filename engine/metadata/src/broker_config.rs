@@ -74,6 +74,19 @@ pub enum ResourceConfigError {
     InvalidConfig(String),
 }
 
+/// Something that a client wants a topic to have, and that a policy can forbid.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TopicProperty<'a> {
+    /// Its name, which is new.
+    Name,
+    /// This number of partitions.
+    Partitions(i32),
+    /// This number of replicas of a partition.
+    Replicas(usize),
+    /// A setting with this name and this valid value.
+    Setting(&'a str, &'a str),
+}
+
 /// Interprets the dynamic configuration of brokers, whose names and values only the server knows.
 pub trait DynamicBrokerConfig: fmt::Debug + Send + Sync {
     /// Validates changes for this broker, or for all brokers if `is_default` is set. `overrides` are
@@ -111,6 +124,14 @@ pub trait DynamicBrokerConfig: fmt::Debug + Send + Sync {
 
     /// The engine's settings with these overrides. Invalid ones have no effect.
     fn settings(&self, overrides: &BrokerOverrides) -> DynamicSettings;
+
+    /// Applies the operator's policy for topics.
+    ///
+    /// # Errors
+    /// A message for the client if the policy forbids the property.
+    fn check_policy(&self, _topic: &str, _property: TopicProperty<'_>) -> Result<(), String> {
+        Ok(())
+    }
 
     /// Whether the server enforces the access control entries of the metadata.
     fn has_authorizer(&self) -> bool {

@@ -26,12 +26,17 @@ pub const METADATA_VERSION_MIN: i16 = 7;
 /// The highest supported `metadata.version`: 4.4-IV2.
 pub const METADATA_VERSION_MAX: i16 = 33;
 
+/// The highest `metadata.version` of Kafka 3.9, which is the last release with ZooKeeper.
+pub const LEVEL_KAFKA_3_9: i16 = 21;
+
 /// The finalized features with their levels. Features at level 0 are not listed.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Features {
     levels: BTreeMap<String, i16>,
     implied: BTreeSet<&'static str>,
     pub(super) kraft_version: i16,
+    /// Kafka's `ZkMigrationState`.
+    pub(super) zk_migration_state: i8,
 }
 
 impl Features {
@@ -63,6 +68,15 @@ impl Features {
     #[must_use]
     pub fn has_dead_letters(&self) -> bool {
         self.level(SHARE_VERSION) >= LEVEL_DEAD_LETTERS
+    }
+
+    /// Whether Kafka's controllers still copy the metadata from or to ZooKeeper (KIP-866).
+    #[must_use]
+    pub fn is_migrating_from_zookeeper(&self) -> bool {
+        const MIGRATION: i8 = 1;
+        const PRE_MIGRATION: i8 = 2;
+        [MIGRATION, PRE_MIGRATION].contains(&self.zk_migration_state)
+            && self.metadata_version() <= LEVEL_KAFKA_3_9
     }
 
     /// The level of `kraft.version`, which the other methods do not know.

@@ -131,5 +131,10 @@ impl MetadataImage {
         records.extend(self.features.iter().filter(is_first).map(record));
         let stored = self.features.iter().filter(|(name, _)| !self.features.is_implied(name));
         records.extend(stored.filter(|feature| !is_first(feature)).map(record));
+        // Without it, a controller of Kafka 3.9 that still has the settings of the migration would not become active.
+        let zk_migration_state = self.features.zk_migration_state;
+        if zk_migration_state != 0 {
+            records.push(record::ZkMigrationState { zk_migration_state }.into());
+        }
     }
 }

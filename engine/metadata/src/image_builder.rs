@@ -160,7 +160,10 @@ impl ImageBuilder {
             | R::RemoveUserScramCredential(_)
             | R::DelegationToken(_)
             | R::RemoveDelegationToken(_) => self.change_access(record)?,
-            R::NoOp(_) | R::ZkMigrationState(_) => {}
+            R::ZkMigrationState(it) => {
+                Arc::make_mut(&mut self.image.features).zk_migration_state = it.zk_migration_state;
+            }
+            R::NoOp(_) => {}
         }
         Ok(())
     }

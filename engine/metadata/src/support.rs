@@ -65,6 +65,12 @@ pub enum Refusal {
         /// Names and levels.
         features: String,
     },
+    /// ZooKeeper still has a copy of the metadata, which only Kafka's controllers keep current.
+    #[error(
+        "the cluster is still migrating from ZooKeeper: complete that with Kafka 3.9 first, by restarting all brokers in KRaft mode \
+         and then all controllers without zookeeper.metadata.migration.enable"
+    )]
+    ZooKeeperMigration,
     /// A streams group has selected a plug-in of Kafka.
     #[error(
         "the group has streams.assignor.name={assignor}, but millrace loads no Java classes and has only the assignor sticky: \
@@ -89,6 +95,9 @@ pub fn broker_refusal(
     let features = bootstrap::unsupported_features(image);
     if !features.is_empty() {
         return Some(Refusal::Features { features: features.join(", ") });
+    }
+    if image.features.is_migrating_from_zookeeper() {
+        return Some(Refusal::ZooKeeperMigration);
     }
     config.refusal(&BrokerOverrides::of(&image.configs, node_id)).map(Refusal::BrokerSetting)
 }

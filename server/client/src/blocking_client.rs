@@ -85,8 +85,12 @@ impl BlockingClient {
         client.set_timeout(settings.timeout)?;
         if let Some(login) = &settings.security.login {
             let version = client.version(ApiKey::SaslAuthenticate)?;
-            client.sasl =
-                Some(SaslSession::new(login.clone(), settings.client_id.clone(), version));
+            client.sasl = Some(SaslSession::new(
+                login.clone(),
+                address.into(),
+                settings.client_id.clone(),
+                version,
+            ));
             client.authenticate_if_due()?;
         }
         Ok(client)

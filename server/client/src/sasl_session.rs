@@ -27,6 +27,8 @@ enum Stage {
 /// The SASL state of a connection.
 pub struct SaslSession {
     login: Login,
+    /// Of the broker.
+    address: String,
     client_id: String,
     /// Of SaslAuthenticate.
     version: i16,
@@ -34,8 +36,8 @@ pub struct SaslSession {
 }
 
 impl SaslSession {
-    pub(crate) fn new(login: Login, client_id: String, version: i16) -> Self {
-        Self { login, client_id, version, stage: Stage::Idle(Some(now())) }
+    pub(crate) fn new(login: Login, address: String, client_id: String, version: i16) -> Self {
+        Self { login, address, client_id, version, stage: Stage::Idle(Some(now())) }
     }
 
     /// Whether an authentication has begun and has not succeeded yet.
@@ -48,7 +50,7 @@ impl SaslSession {
         if !matches!(self.stage, Stage::Idle(Some(due)) if due <= now()) {
             return Ok(None);
         }
-        let authentication = Authentication::new(&self.login);
+        let authentication = Authentication::new(&self.login, &self.address);
         let request = authentication.handshake_request();
         self.stage = Stage::Handshake(authentication);
         self.encode(&request, HANDSHAKE_VERSION).map(Some)

@@ -9,6 +9,7 @@ use millrace_formats::user_file::{self, FileFormat};
 use millrace_security::sasl::Mechanism;
 use millrace_security::sasl::client::Login;
 use millrace_security::sasl::jaas::{self, FILE_PROPERTY, LoginModule};
+use millrace_security::sasl::kerberos::client::SERVICE_NAME;
 use millrace_security::sasl::oauth;
 use millrace_security::tls::{self, JavaOptions, TlsSettings};
 use rustls::ClientConfig;
@@ -79,6 +80,11 @@ impl Security {
             let names = oauth::client::SETTINGS.into_iter();
             settings.extend(names.filter_map(|name| Some((name, properties.take(name)?))));
         }
+        if has_sasl
+            && settings.get(MECHANISM).is_none_or(|name| name.trim() == Mechanism::Gssapi.name())
+        {
+            settings.extend(properties.take(SERVICE_NAME).map(|value| (SERVICE_NAME, value)));
+        }
         properties.check_references()?;
         let get = |name: &str| settings.get(name).cloned();
         let tls = has_tls.then(|| {
@@ -127,7 +133,7 @@ fn invalid(setting: &str, reason: impl Display) -> SettingError {
 }
 
 fn login(get: &dyn Fn(&str) -> Option<String>) -> Result<Login, SettingError> {
-    let name = get(MECHANISM).unwrap_or_else(|| "GSSAPI".to_owned());
+    let name = get(MECHANISM).unwrap_or_else(|| Mechanism::Gssapi.name().to_owned());
     let mechanism = Mechanism::parse(name.trim()).ok_or_else(|| {
         let names = Mechanism::ALL.map(Mechanism::name).join(", ");
         invalid(MECHANISM, format!("{name} is not supported: choose among {names}"))
@@ -137,17 +143,17 @@ fn login(get: &dyn Fn(&str) -> Option<String>) -> Result<Login, SettingError> {
             let module = jaas::parse_config(&text).map_err(|error| invalid(JAAS_CONFIG, error))?;
             (JAAS_CONFIG, vec![module])
         }
-        None => (SECTION, modules_of_file()?),
+        None => (SECTION, modules_of_file(mechanism)?),
     };
     Login::with_settings(mechanism, &modules, get).map_err(|error| invalid(source, error))
 }
 
 /// The section for clients in the JAAS file that `KAFKA_OPTS` names.
-fn modules_of_file() -> Result<Vec<LoginModule>, SettingError> {
+fn modules_of_file(mechanism: Mechanism) -> Result<Vec<LoginModule>, SettingError> {
     let options = std::env::var(JAVA_OPTIONS).unwrap_or_default();
     let path = jaas::file_name(&options).ok_or_else(|| {
         let reason =
-            format!("set it, or name a JAAS file with -D{FILE_PROPERTY} in {JAVA_OPTIONS}");
+            format!("set it for {MECHANISM}={mechanism}, or name a JAAS file with -D{FILE_PROPERTY} in {JAVA_OPTIONS}");
         invalid(JAAS_CONFIG, reason)
     })?;
     let text = user_file::read(Path::new(&path), FileFormat::Properties)
@@ -202,7 +208,10 @@ mod tests {
         for (settings, expected) in [
             ("security.protocol=TLS", "use PLAINTEXT or SSL or"),
             ("ssl.key.password=hunter2", "no effect without security.protocol"),
-            ("security.protocol=SASL_PLAINTEXT", "GSSAPI is not supported"),
+            (
+                "security.protocol=SASL_PLAINTEXT\nsasl.jaas.config=a.B required;",
+                "GSSAPI, which is the default",
+            ),
             (
                 "security.protocol=SSL\nssl.truststore.location=/missing",
                 "ssl.truststore.location: ",

@@ -27,6 +27,7 @@ use super::settings::Settings;
 use super::share::{self, ShareSettings};
 use super::tiering::{self, TieringConfig};
 use super::tls::{self, TlsConfig};
+use super::topic_policy::TopicPolicy;
 use super::transactions::{self, TransactionsConfig};
 use super::verification::VerificationConfig;
 use super::{HostEnvironment, Notice, Problem};
@@ -57,6 +58,7 @@ pub struct BrokerConfig {
     pub listeners: Vec<Listener>,
     /// The certificates of listeners and of connections to other nodes.
     pub tls: TlsConfig,
+    pub(super) topic_policy: TopicPolicy,
     /// `None` allows every request.
     pub authorizer: Option<AuthorizerConfig>,
     /// How clients authenticate with SASL.
@@ -360,6 +362,7 @@ impl BrokerConfig {
             tls,
             sasl,
             authorizer,
+            topic_policy: TopicPolicy::read(s, notices, problems),
             tiering: tiering::read(s, &mut topic_defaults, notices),
             topic_defaults: Arc::new(topic_defaults),
             network: NetworkConfig {

@@ -170,7 +170,11 @@ fn choose<'a>(
     usable.min_by_key(|it| {
         let is_for_brokers =
             cluster.is_some_and(|cluster| cluster.inter_broker_listener == it.name);
-        (is_for_brokers, it.advertised.is_none(), it.bind.is_loopback())
+        // Browsers cannot log in with Kerberos.
+        let own = settings.for_listener(&it.name);
+        let has_no_login =
+            it.protocol.has_sasl() && own.list("sasl.enabled.mechanisms") == ["GSSAPI"];
+        (has_no_login, is_for_brokers, it.advertised.is_none(), it.bind.is_loopback())
     })
 }
 

@@ -200,7 +200,8 @@ const BUFFERS: &str = "buffers are part of `millrace.memory.bytes`";
 const METADATA_DIR: &str =
     "only a controller of a quorum has its metadata log outside the first of `log.dirs`";
 const METRICS: &str = "metrics are available at `millrace.admin.listener`";
-const KERBEROS: &str = "Kerberos is not implemented yet";
+const KERBEROS: &str =
+    "a login gets a new ticket from the keytab once half of the old one's life is over";
 const ASSERTIONS: &str = "the broker gets its tokens with a client secret or from a file";
 const TOKEN_RENEWAL: &str = "a token is fetched when a connection needs one";
 const OFFSETS_CODEC: &str = "the offsets topic is stored uncompressed";
@@ -220,7 +221,6 @@ const REMOTE_MEMORY: &str = "reads from the store share a part of `millrace.memo
 const REMOTE_RETRIES: &str = "each round of uploads retries what has failed";
 const REMOTE_METADATA: &str =
     "the broker itself writes `__remote_log_metadata`, on the inter-broker listener";
-const TOKENS: &str = "delegation tokens are not implemented yet";
 const QUORUM_COMMIT: &str = "the active controller batches concurrent changes automatically";
 const ELECTION_BACKOFF: &str =
     "each election waits for a random time, see `controller.quorum.election.timeout.ms`";
@@ -330,7 +330,10 @@ pub const UNSUPPORTED_SETTINGS: &[(&str, &str)] = &[
     ("control.plane.listener.name", REMOVED),
     ("controlled.shutdown.max.retries", REMOVED),
     ("controlled.shutdown.retry.backoff.ms", REMOVED),
-    ("delegation.token.master.key", REMOVED),
+    (
+        "delegation.token.master.key",
+        "rename it to delegation.token.secret.key, or delegation tokens will not work",
+    ),
     ("eligible.leader.replicas.enable", REMOVED),
     ("group.coordinator.new.enable", REMOVED),
     ("inter.broker.protocol.version", REMOVED),

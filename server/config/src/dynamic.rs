@@ -11,7 +11,7 @@ use millrace_formats::config_providers::PROVIDERS;
 use millrace_metadata::MetadataImage;
 use millrace_metadata::broker_config::{
     BrokerOverrides, ConfigUpdates, DynamicBrokerConfig, DynamicSettings, RETENTION_SUSPENDED,
-    ResourceConfigError,
+    ResourceConfigError, TopicProperty,
 };
 use millrace_metadata::configs::{ConfigMap, ResourceKind};
 use millrace_metadata::topic_config::value::{ConfigType, ConfigValue};
@@ -335,6 +335,10 @@ impl DynamicBrokerConfig for ServerProperties {
             streams_assignment_interval_ms: config.streams_groups.timing.assignment_interval_ms,
             share_assignment_interval_ms: config.share.groups.timing.assignment_interval_ms,
         }
+    }
+
+    fn check_policy(&self, topic: &str, property: TopicProperty<'_>) -> Result<(), String> {
+        self.0.topic_policy.check(topic, property)
     }
 
     fn has_authorizer(&self) -> bool {

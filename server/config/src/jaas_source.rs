@@ -87,8 +87,8 @@ pub(super) fn modules(
         None => Ok(modules),
         Some(module) => {
             let message = format!(
-                "the login module {} is not supported: millrace has those of PLAIN, SCRAM and OAUTHBEARER, but \
-                 neither Kerberos nor Java classes",
+                "the login module {} is not supported: millrace has those of PLAIN, SCRAM, OAUTHBEARER and \
+                 Kerberos, and cannot load Java classes",
                 module.class
             );
             Err(Problem::new(&source, "", message))

@@ -55,6 +55,7 @@ pub mod storage;
 mod suggest;
 pub mod tiering;
 pub mod tls;
+mod topic_policy;
 #[doc(hidden)]
 pub mod topology;
 pub mod transactions;

@@ -5,7 +5,7 @@ use super::definitions;
 use super::listeners::{ALLOW_PLAINTEXT, Listener};
 use super::settings::{Settings, listener_setting};
 use super::suggest::nearest_within;
-use super::{Problem, admin, authorizer, console, sasl};
+use super::{Problem, admin, authorizer, console, sasl, topic_policy};
 
 /// The controllers apply these. A single node is its own controller.
 const POLICIES: [&str; 2] = ["create.topic.policy.class.name", "alter.config.policy.class.name"];
@@ -29,11 +29,15 @@ pub(super) fn check(settings: &Settings, listeners: &[Listener], problems: &mut 
     let is_controller = Mode::of(settings) != Mode::Broker;
     for key in POLICIES.into_iter().filter(|key| is_controller && is_set(settings.explicit(key))) {
         let message = "millrace cannot load Java classes, so its controller cannot enforce this policy: remove \
-                       the setting and restrict changes with ACLs, or use Kafka's controllers, which enforce it";
+                       the setting and use millrace.topic.policy.*, or use Kafka's controllers, which enforce it";
         problems.push(Problem::new(key, settings.display_text(key), message));
     }
     let has_sasl = listeners.iter().any(|listener| listener.protocol.has_sasl());
     for (key, text) in settings.unknown().filter(|(_, text)| is_set(Some(text))) {
+        if key.starts_with(topic_policy::PREFIX) {
+            let message = "unknown setting, and ignoring it would leave topics unrestricted: correct or remove it";
+            problems.push(Problem::new(key, "", message));
+        }
         let Some(meant) = meant_setting(key, text) else { continue };
         let is_missed = if has_sasl && is_of_authentication(meant) {
             listener_setting(key).is_some() || !settings.is_explicit(meant)
@@ -73,7 +77,7 @@ fn meant_setting(key: &str, text: &str) -> Option<&'static str> {
 
 fn is_of_authentication(name: &str) -> bool {
     sasl::is_sasl_setting(name)
-        || ["connections.max.reauth.ms", super::tls::PRINCIPAL_BUILDER].contains(&name)
+        || ["connections.max.reauth.ms", sasl::PRINCIPAL_BUILDER].contains(&name)
 }
 
 /// Whether the broker would be as open with this value as it is without it.

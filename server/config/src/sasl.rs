@@ -7,12 +7,16 @@ mod oauth;
 use std::collections::BTreeMap;
 
 use millrace_metadata::broker_config::BrokerOverrides;
-use millrace_security::sasl::Mechanism;
 use millrace_security::sasl::client::Login;
+use millrace_security::sasl::delegation::TokenKey;
 use millrace_security::sasl::jaas::LoginModule;
+use millrace_security::sasl::kerberos::names::NameRules;
+use millrace_security::sasl::kerberos::server::TicketVerifier;
 use millrace_security::sasl::oauth::server::TokenVerifier;
+use millrace_security::sasl::oauth::strimzi::{self, StrimziVerifier};
 use millrace_security::sasl::plain::PlainUsers;
 use millrace_security::sasl::scram::ScramHash;
+use millrace_security::sasl::{Mechanism, as_java_reads};
 
 use super::initial_users::{self, InitialUser};
 use super::jaas_source::{self, JAAS_CONFIG, jaas_key, remedy};
@@ -23,20 +27,25 @@ use super::{Notice, Problem};
 pub(super) const MECHANISMS: &str = "sasl.enabled.mechanisms";
 pub(super) const INTER_BROKER_MECHANISM: &str = "sasl.mechanism.inter.broker.protocol";
 pub(super) const CONTROLLER_MECHANISM: &str = "sasl.mechanism.controller.protocol";
-const TOKEN_KEY: &str = "delegation.token.secret.key";
+pub(super) const PRINCIPAL_BUILDER: &str = "principal.builder.class";
+const SERVER_HANDLER: &str = "sasl.server.callback.handler.class";
 
-/// The settings that name Java classes, with the classes that Kafka uses for PLAIN and SCRAM by default.
+/// The settings that name Java classes, with the classes that Kafka uses for PLAIN, SCRAM and GSSAPI by default.
 const CLASSES: [(&str, &[&str]); 4] = [
     (
-        "sasl.server.callback.handler.class",
+        SERVER_HANDLER,
         &[
+            "authenticator.SaslServerCallbackHandler",
             "plain.internals.PlainServerCallbackHandler",
             "scram.internals.ScramServerCallbackHandler",
         ],
     ),
-    ("sasl.client.callback.handler.class", &["authenticator.SaslClientCallbackHandler"]),
+    (
+        "sasl.client.callback.handler.class",
+        &["authenticator.SaslClientCallbackHandler", "kerberos.KerberosClientCallbackHandler"],
+    ),
     ("sasl.login.callback.handler.class", &[]),
-    ("sasl.login.class", &["authenticator.DefaultLogin"]),
+    ("sasl.login.class", &["authenticator.DefaultLogin", "kerberos.KerberosLogin"]),
 ];
 
 /// How clients authenticate with SASL.
@@ -50,6 +59,21 @@ pub struct SaslConfig {
     pub initial_users: Vec<InitialUser>,
     /// `millrace.admin.users`, who log in to the admin port. Without them, it has no login.
     pub admin_users: Option<PlainUsers>,
+    /// `None` without `delegation.token.secret.key`.
+    pub delegation: Option<DelegationConfig>,
+}
+
+/// The settings `delegation.token.*`.
+#[derive(Debug, Clone, PartialEq)]
+pub struct DelegationConfig {
+    /// The key from which the passwords of tokens derive.
+    pub key: TokenKey,
+    /// The longest time between two renewals.
+    pub period_ms_max: i64,
+    /// The longest life, with all renewals.
+    pub lifetime_ms_max: i64,
+    /// How often expired tokens are removed.
+    pub check_interval_ms: u64,
 }
 
 /// The SASL settings of a listener.
@@ -81,6 +105,10 @@ pub enum Users {
     Scram(ScramHash),
     /// An identity provider.
     OAuthBearer(TokenVerifier),
+    /// An identity provider, with the options of Strimzi's classes.
+    Strimzi(StrimziVerifier),
+    /// A realm of Kerberos.
+    Kerberos(TicketVerifier),
 }
 
 pub(super) fn read(
@@ -96,11 +124,6 @@ pub(super) fn read(
     check_exposure(settings, &with_sasl, notices, &mut found);
     let listeners: BTreeMap<_, _> =
         with_sasl.into_iter().map(|(listener, sasl)| (listener.name.clone(), sasl)).collect();
-    if !listeners.is_empty() && settings.explicit(TOKEN_KEY).is_some_and(|key| !key.is_empty()) {
-        let message = "delegation tokens are not supported: remove this setting, and give their users SCRAM \
-                       credentials";
-        found.push(Problem::new(TOKEN_KEY, "", message));
-    }
     for problem in found {
         // Listeners and mechanisms share settings.
         if !problems.contains(&problem) {
@@ -112,7 +135,19 @@ pub(super) fn read(
         failure_delay_ms: settings.count("connection.failed.authentication.delay.ms"),
         initial_users: initial_users::read(settings, problems),
         admin_users: super::admin::users(settings, problems),
+        delegation: delegation(settings),
     }
+}
+
+fn delegation(settings: &Settings) -> Option<DelegationConfig> {
+    let key = settings.text("delegation.token.secret.key").filter(|key| !key.is_empty())?;
+    Some(DelegationConfig {
+        // Kafka reads its file as ISO 8859-1, and both must derive the same passwords.
+        key: TokenKey(as_java_reads(key).into()),
+        period_ms_max: settings.integer("delegation.token.expiry.time.ms"),
+        lifetime_ms_max: settings.integer("delegation.token.max.lifetime.ms"),
+        check_interval_ms: settings.count("delegation.token.expiry.check.interval.ms"),
+    })
 }
 
 fn read_listener(
@@ -146,12 +181,8 @@ fn read_listener(
 
 fn mechanism(key: &str, name: &str) -> Result<Mechanism, Problem> {
     Mechanism::parse(name).ok_or_else(|| {
-        let what = match name {
-            "GSSAPI" => "Kerberos (GSSAPI, which is the default) is not supported",
-            _ => "this mechanism is unknown",
-        };
         let names = Mechanism::ALL.map(Mechanism::name).join(", ");
-        Problem::new(key, name, format!("{what}: choose among {names}"))
+        Problem::new(key, name, format!("this mechanism is unknown: choose among {names}"))
     })
 }
 
@@ -164,7 +195,10 @@ fn read_mechanism(
     check_classes(mechanism, &own)?;
     let modules = jaas_source::modules(settings, listener, mechanism)?;
     let users = users(mechanism, &own, &modules).map_err(|message| {
-        let message = format!("listener {listener}: {message}");
+        let mut message = format!("listener {listener}: {message}");
+        if mechanism == Mechanism::Gssapi && modules.is_empty() {
+            message += &format!(": choose another mechanism, or {}", remedy(listener, mechanism));
+        }
         Problem::new(MECHANISMS, mechanism.name(), message)
     })?;
     if matches!(&users, Users::Plain(users) if users.is_empty() && modules.is_empty()) {
@@ -181,10 +215,26 @@ fn users(
     modules: &[LoginModule],
 ) -> Result<Users, String> {
     match mechanism {
+        _ if is_strimzi_handler(mechanism, settings.text(SERVER_HANDLER)) => {
+            let has_builder = settings.text(PRINCIPAL_BUILDER) == Some(strimzi::PRINCIPAL_BUILDER);
+            StrimziVerifier::new(mechanism, modules, has_builder).map(Users::Strimzi)
+        }
+        Mechanism::Gssapi => {
+            let rules = NameRules::parse(settings.list(NameRules::SETTING))?;
+            TicketVerifier::new(modules, rules).map(Users::Kerberos)
+        }
         Mechanism::Plain => Ok(Users::Plain(PlainUsers::new(modules))),
         Mechanism::Scram(hash) => Ok(Users::Scram(hash)),
         Mechanism::OAuthBearer => oauth::verifier(settings, modules).map(Users::OAuthBearer),
     }
+}
+
+fn is_strimzi_handler(mechanism: Mechanism, class: Option<&str>) -> bool {
+    matches!(
+        (mechanism, class),
+        (Mechanism::Plain, Some(strimzi::PLAIN_HANDLER))
+            | (Mechanism::OAuthBearer, Some(strimzi::BEARER_HANDLER))
+    )
 }
 
 /// The credentials for a listener of other nodes. `key` is the setting with the mechanism.
@@ -212,7 +262,9 @@ fn check_classes(mechanism: Mechanism, settings: &Settings) -> Result<(), Proble
     for (key, defaults) in CLASSES.iter().filter(|_| mechanism != Mechanism::OAuthBearer) {
         let class = settings.explicit(key).unwrap_or_default().trim_ascii();
         let of_kafka = class.strip_prefix("org.apache.kafka.common.security.");
-        if !class.is_empty() && !of_kafka.is_some_and(|name| defaults.contains(&name)) {
+        let is_known = of_kafka.is_some_and(|name| defaults.contains(&name))
+            || (*key == SERVER_HANDLER && is_strimzi_handler(mechanism, Some(class)));
+        if !class.is_empty() && !is_known {
             let message = format!("millrace cannot load Java classes: remove it for {mechanism}");
             return Err(Problem::new(key, class, message));
         }
@@ -220,7 +272,7 @@ fn check_classes(mechanism: Mechanism, settings: &Settings) -> Result<(), Proble
     Ok(())
 }
 
-/// Only SCRAM keeps its secret off the wire. A token expires, but a password is lost for good. One message covers all listeners.
+/// Only SCRAM and Kerberos keep their secrets off the wire. A token expires, but a password is lost for good. One message covers all listeners.
 fn check_exposure(
     settings: &Settings,
     listeners: &[(&Listener, SaslListener)],
@@ -268,6 +320,16 @@ pub(super) fn is_sasl_setting(name: &str) -> bool {
 }
 
 impl SaslConfig {
+    /// The listeners that offer Kerberos, by name.
+    pub fn ticket_verifiers(&self) -> impl Iterator<Item = (&String, &TicketVerifier)> {
+        self.listeners.iter().filter_map(|(name, listener)| {
+            listener.mechanisms.iter().find_map(|it| match &it.users {
+                Users::Kerberos(verifier) => Some((name, verifier)),
+                _ => None,
+            })
+        })
+    }
+
     /// Why the broker cannot run with the dynamic configuration: Kafka would start with other mechanisms or users.
     pub(super) fn refusal(
         &self,
@@ -275,8 +337,10 @@ impl SaslConfig {
         overrides: &BrokerOverrides,
     ) -> Option<String> {
         let mut values = overrides.broker.iter().filter(|_| !self.listeners.is_empty());
+        let has_kerberos = self.ticket_verifiers().next().is_some();
         let (name, _) = values.find(|(name, text)| {
             is_sasl_setting(name)
+                && (has_kerberos || !name.contains("sasl.kerberos."))
                 && super::dynamic::without_effect(name).is_none()
                 && settings.configured(name) != Some(text.as_str())
         })?;

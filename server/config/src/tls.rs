@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use millrace_metadata::broker_config::BrokerOverrides;
+use millrace_security::sasl::oauth::strimzi;
 use millrace_security::tls::{
     JavaOptions, PrincipalRules, Reloading, Role, SETTINGS, TlsError, TlsSettings,
 };
@@ -15,12 +16,12 @@ use super::admin::{ADMIN_TLS, TLS_NAME};
 use super::cluster::ClusterConfig;
 use super::controller::ControllerConfig;
 use super::listeners::{Listener, SecurityProtocol};
+use super::sasl::PRINCIPAL_BUILDER;
 use super::settings::{Settings, listener_prefix, listener_setting};
 use super::suggest::nearest;
 use super::{BrokerConfig, Notice, Problem, definitions, dynamic};
 
 const CLIENT_AUTH: &str = "ssl.client.auth";
-pub(super) const PRINCIPAL_BUILDER: &str = "principal.builder.class";
 
 /// Who uses TLS, and how.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -261,7 +262,9 @@ impl Reader<'_> {
         {
             let value = own.value(definition.name);
             if *value != definition.default_value()
-                && value.text().is_some_and(|text| !text.is_empty())
+                && value
+                    .text()
+                    .is_some_and(|text| !text.is_empty() && text != strimzi::PRINCIPAL_BUILDER)
             {
                 self.refuse(
                     name,

@@ -2,6 +2,8 @@
 //!
 //! This crate is internal, and may change in any release (`docs/reference/rust-api.md`).
 
+#[cfg_attr(doc, doc(hidden))]
+pub mod java_regex;
 mod latin1;
 #[cfg_attr(doc, doc(hidden))]
 pub mod sasl;

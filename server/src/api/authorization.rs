@@ -39,6 +39,8 @@ pub enum Operation {
     DescribeConfigs = 10,
     AlterConfigs = 11,
     IdempotentWrite = 12,
+    CreateTokens = 13,
+    DescribeTokens = 14,
 }
 
 /// What a client wants to access.
@@ -54,6 +56,10 @@ pub enum Resource<'a> {
     AnyTopic,
     /// This transactional id.
     TransactionalId(&'a str),
+    /// The delegation token with this id.
+    DelegationToken(&'a str),
+    /// The delegation tokens of this principal, such as `User:alice`.
+    User(&'a str),
 }
 
 /// The type of a [`Resource`].
@@ -64,6 +70,8 @@ pub enum ResourceType {
     Group,
     Topic,
     TransactionalId,
+    DelegationToken,
+    User,
 }
 
 impl ResourceType {
@@ -74,6 +82,8 @@ impl ResourceType {
             Self::Group => 3,
             Self::Cluster => acl::CLUSTER,
             Self::TransactionalId => 5,
+            Self::DelegationToken => 6,
+            Self::User => 7,
         }
     }
 }
@@ -129,7 +139,11 @@ impl<'a> Resource<'a> {
         match self {
             Self::Cluster => acl::CLUSTER_NAME,
             Self::AnyTopic => acl::WILDCARD,
-            Self::Group(name) | Self::Topic(name) | Self::TransactionalId(name) => name,
+            Self::Group(name)
+            | Self::Topic(name)
+            | Self::TransactionalId(name)
+            | Self::DelegationToken(name)
+            | Self::User(name) => name,
         }
     }
 
@@ -139,6 +153,8 @@ impl<'a> Resource<'a> {
             Self::Group(_) => ResourceType::Group,
             Self::Topic(_) | Self::AnyTopic => ResourceType::Topic,
             Self::TransactionalId(_) => ResourceType::TransactionalId,
+            Self::DelegationToken(_) => ResourceType::DelegationToken,
+            Self::User(_) => ResourceType::User,
         }
     }
 
@@ -148,6 +164,9 @@ impl<'a> Resource<'a> {
             ResourceType::Group => ErrorCode::GroupAuthorizationFailed,
             ResourceType::Topic => ErrorCode::TopicAuthorizationFailed,
             ResourceType::TransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
+            ResourceType::DelegationToken | ResourceType::User => {
+                ErrorCode::DelegationTokenAuthorizationFailed
+            }
         }
     }
 
@@ -169,6 +188,8 @@ impl<'a> Resource<'a> {
             ],
             ResourceType::Group => &[Read, Delete, Describe, DescribeConfigs, AlterConfigs],
             ResourceType::TransactionalId => &[Write, Describe],
+            ResourceType::DelegationToken => &[Describe],
+            ResourceType::User => &[Operation::CreateTokens, Operation::DescribeTokens],
             ResourceType::Topic => {
                 &[Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs]
             }

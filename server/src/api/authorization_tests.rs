@@ -15,7 +15,8 @@ use millrace_formats::types::{Nanos, Uuid};
 use millrace_metadata::group_config::DEAD_LETTER_TOPIC;
 
 use super::*;
-use crate::api::{RequestError, SERVED, dispatch, simulated_broker};
+use crate::api::{Broker, Principal, RequestError, SERVED, dispatch, simulated_broker};
+use crate::metrics::Counters;
 use crate::protocol::ApiKey;
 use crate::protocol::frame::{SIZE_BYTES, request_frame};
 use crate::protocol::messages::{self as m, Request};
@@ -42,14 +43,8 @@ struct TestAuthorizer {
 
 impl Authorizer for TestAuthorizer {
     fn is_allowed(&self, client: &Peer, operation: Operation, resource: Resource<'_>) -> bool {
-        assert_eq!(client.principal().to_string(), "User:ANONYMOUS");
-        let resource_type = match resource {
-            Resource::Cluster => ResourceType::Cluster,
-            Resource::Group(_) => ResourceType::Group,
-            Resource::Topic(_) | Resource::AnyTopic => ResourceType::Topic,
-            Resource::TransactionalId(_) => ResourceType::TransactionalId,
-        };
-        self.checked.borrow_mut().insert((operation, resource_type));
+        assert!(["ANONYMOUS", "alice", "bob"].contains(&client.principal().name.as_str()));
+        self.checked.borrow_mut().insert((operation, resource.resource_type()));
         let is_denied_cluster = self.denies_cluster.get() && resource == Resource::Cluster;
         !self.denies.get() && !is_denied_cluster
     }
@@ -353,10 +348,6 @@ async fn check_absent_features(client: &Client, seen: &mut CheckedPermissions) {
         CreateAclsRequest {}
         DeleteAclsRequest {}
         AlterReplicaLogDirsRequest { dirs: vec![Default::default()] }
-        CreateDelegationTokenRequest {}
-        RenewDelegationTokenRequest {}
-        ExpireDelegationTokenRequest {}
-        DescribeDelegationTokenRequest {}
         AlterPartitionReassignmentsRequest {}
         DescribeClientQuotasRequest {}
         AlterClientQuotasRequest {}
@@ -368,6 +359,37 @@ async fn check_absent_features(client: &Client, seen: &mut CheckedPermissions) {
         AddRaftVoterRequest {}
         RemoveRaftVoterRequest {}
         UnregisterControllerRequest { controller_id: 9 }
+    }
+}
+
+/// Sends requests about the delegation token of another user.
+async fn check_delegation_tokens(client: &Client, seen: &mut CheckedPermissions) {
+    let host = millrace_config::HostEnvironment { cores: 1, host_name: None };
+    let config =
+        millrace_config::load(b"delegation.token.secret.key=a", &[], &host).unwrap().config;
+    let mut broker =
+        Broker::new(client.broker.client.clone(), Arc::new(config), "cluster", Counters::new(0));
+    broker.node.authorizer = Some(Box::new(client.authorizer.clone()));
+    let broker = Rc::new(broker);
+    let [alice, bob] = ["alice", "bob"].map(|name| {
+        let peer = Rc::new(Peer::new(None, "SSL".into(), Some(Principal { name: name.into() })));
+        Client {
+            client: simulated_broker::Client { broker: Rc::clone(&broker), peer },
+            authorizer: client.authorizer.clone(),
+        }
+    });
+    assert_eq!(alice.send(&m::CreateDelegationTokenRequest::default()).await.error_code, 0);
+    client.authorizer.denies.set(true);
+    assert_eq!(bob.send(&m::DescribeDelegationTokenRequest { owners: None }).await.tokens, []);
+    seen.insert(ApiKey::DescribeDelegationToken, client.authorizer.checked.take());
+    client.authorizer.denies.set(false);
+    let owner_principal_name = Some("alice".into());
+    bob.send(&m::CreateDelegationTokenRequest { owner_principal_name, ..Default::default() }).await;
+    seen.insert(ApiKey::CreateDelegationToken, client.authorizer.checked.take());
+    check! {
+        (&bob, seen)
+        RenewDelegationTokenRequest {}
+        ExpireDelegationTokenRequest {}
     }
 }
 
@@ -491,6 +513,7 @@ fn handlers_check_the_permissions_that_their_apis_declare() {
             DeleteTopicsRequest { topic_names: vec![TOPIC.into()] }
         }
         check_absent_features(&client, &mut seen).await;
+        check_delegation_tokens(&client, &mut seen).await;
         check_consumer_groups(&client, &mut seen).await;
         check_share_groups(&client, &mut seen).await;
         check_transactional_writes(&client, &mut seen).await;

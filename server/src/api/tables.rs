@@ -148,10 +148,10 @@ table! {
         [AlterConfigs Cluster, AlterConfigs Group, AlterConfigs Topic, Create Cluster, Create Topic, Write Topic],
     sasl_authenticate::handle SaslAuthenticateRequest [],
     create_partitions::handle CreatePartitionsRequest [Alter Topic],
-    delegation_tokens::create CreateDelegationTokenRequest [],
+    delegation_tokens::create CreateDelegationTokenRequest [CreateTokens User],
     delegation_tokens::renew RenewDelegationTokenRequest [],
     delegation_tokens::expire ExpireDelegationTokenRequest [],
-    delegation_tokens::describe DescribeDelegationTokenRequest [],
+    delegation_tokens::describe DescribeDelegationTokenRequest [Describe DelegationToken, DescribeTokens User],
     elect_leaders::handle ElectLeadersRequest [Alter Cluster],
     incremental_alter_configs::handle IncrementalAlterConfigsRequest
         [AlterConfigs Cluster, AlterConfigs Group, AlterConfigs Topic, Create Cluster, Create Topic, Write Topic],

@@ -30,6 +30,8 @@ pub struct ForwardedClient {
     pub user: Str,
     /// The IP address, if known.
     pub address: Option<IpAddr>,
+    /// Whether it has logged in with a delegation token.
+    pub is_delegated: bool,
 }
 
 impl ForwardedClient {
@@ -41,18 +43,19 @@ impl ForwardedClient {
         let bytes = envelope.request_principal.as_ref().filter(|bytes| bytes.starts_with(&[0, 0]));
         let principal = bytes.and_then(|bytes| PrincipalData::from_bytes(0, bytes.slice(2..)).ok());
         let principal = principal.filter(|principal| principal.kind == *"User");
-        let user = principal.ok_or(ErrorCode::PrincipalDeserializationFailure)?.name;
+        let principal = principal.ok_or(ErrorCode::PrincipalDeserializationFailure)?;
         let octets = &envelope.client_host_address[..];
         let v4 = <[u8; 4]>::try_from(octets).map(IpAddr::from);
         let address = v4.or_else(|_| <[u8; 16]>::try_from(octets).map(IpAddr::from));
-        Ok(Self { user, address: Some(address.map_err(|_| ErrorCode::InvalidRequest)?) })
+        let address = Some(address.map_err(|_| ErrorCode::InvalidRequest)?);
+        Ok(Self { user: principal.name, address, is_delegated: principal.token_authenticated })
     }
 
     fn principal(&self) -> Bytes {
         let principal = PrincipalData {
             kind: Str::from_static("User"),
             name: self.user.clone(),
-            token_authenticated: false,
+            token_authenticated: self.is_delegated,
         };
         let version = 0_i16;
         let data = principal.to_bytes(version).expect("strings have no maximum length");
@@ -206,6 +209,7 @@ mod tests {
     fn client_is_encoded_like_by_kafka() {
         let client = |address: &str| ForwardedClient {
             user: "bob".into(),
+            is_delegated: false,
             address: Some(address.parse().expect("an address")),
         };
         assert_eq!(client("10.1.2.3").principal(), &b"\0\0\x05User\x04bob\0\0"[..]);

@@ -6,6 +6,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use millrace_engine::rpc::ShardClient;
 use millrace_engine::shard::in_sync::{
@@ -26,6 +27,15 @@ use crate::protocol::messages::{AlterPartitionRequest, AlterPartitionResponse};
 
 /// A request with this many partitions takes no further shards. Controllers limit the records of one request.
 const PARTITIONS_TARGET: usize = 2_000;
+
+static SHRINKS: AtomicU64 = AtomicU64::new(0);
+static EXPANSIONS: AtomicU64 = AtomicU64::new(0);
+static FAILURES: AtomicU64 = AtomicU64::new(0);
+
+/// How many proposals of this process have removed replicas, added one, and failed.
+pub(crate) fn proposal_counts() -> [u64; 3] {
+    [&SHRINKS, &EXPANSIONS, &FAILURES].map(|count| count.load(Relaxed))
+}
 
 /// The proposals that wait for a request, by shard and in the order of their arrival.
 #[derive(Default)]
@@ -67,6 +77,7 @@ pub async fn run(client: ShardClient, controller: ControllerChannel, node_id: No
             continue;
         }
         let changes: Vec<_> = by_shard.iter().flat_map(|(_, own)| own).cloned().collect();
+        let before = client.image();
         let request = request(&changes, node_id, client.broker_epoch());
         // If the controller hears this broker, but not the other way round, the proposal would make this broker the only one that can lead.
         // So it needs an answer first.
@@ -82,6 +93,15 @@ pub async fn run(client: ShardClient, controller: ControllerChannel, node_id: No
                 decisions(&changes, &AlterPartitionResponse::default())
             }
         };
+        for (change, decision) in changes.iter().zip(&decisions) {
+            let earlier = before.topics.partition(change.partition).map_or(0, |it| it.isr.len());
+            let count = match decision.outcome {
+                InSyncOutcome::Committed { .. } if change.in_sync.len() < earlier => &SHRINKS,
+                InSyncOutcome::Committed { .. } => &EXPANSIONS,
+                _ => &FAILURES,
+            };
+            count.fetch_add(1, Relaxed);
+        }
         let must_retry = |decision: &InSyncDecision| decision.outcome == InSyncOutcome::Retry;
         if decisions.iter().any(must_retry) {
             env.sleep_until(env.now().plus_ms(CONTROLLER_RETRY_MS)).await;

@@ -68,7 +68,7 @@ pub enum JoinError {
     },
     /// The controllers are too old.
     #[error(
-        "the controllers do not support {0}: millrace needs controllers of Apache Kafka 4.0 or later"
+        "the controllers do not support {0}: millrace needs controllers of Apache Kafka 3.9 or later"
     )]
     OldControllers(String),
     /// The controllers have rejected the registration.

@@ -4,8 +4,8 @@ use std::cell::Cell;
 
 use millrace_config::cluster::NodeSecurity;
 use millrace_formats::types::Nanos;
-use millrace_io::Env;
 use millrace_io::event::race;
+use millrace_io::{Env, LoginWork};
 
 use super::connection::{HostPort, NodeConnection, NodeError, NodeErrorCause};
 use crate::sasl::client::{Authentication, Login, LoginError, Next};
@@ -100,7 +100,14 @@ impl NodeConnection {
         let mut attempt = Attempt { connection: self, session, failure: Some(cancelled) };
         let timeout = async {
             self.env.sleep_until(self.env.now().plus_ms(timeout_ms)).await;
-            Err(NodeErrorCause::Connect(format!("no SASL authentication within {timeout_ms} ms")))
+            let hint = if matches!(session.login, Login::Kerberos(_)) {
+                " (check that the KDC answers)"
+            } else {
+                ""
+            };
+            Err(NodeErrorCause::Connect(format!(
+                "no SASL authentication within {timeout_ms} ms{hint}"
+            )))
         };
         let result = Box::pin(race(self.authenticate(&session.login, timeout_ms), timeout)).await;
         attempt.failure = result.as_ref().err().cloned();
@@ -114,7 +121,7 @@ impl NodeConnection {
         login: &Login,
         timeout_ms: u64,
     ) -> Result<Option<u64>, NodeErrorCause> {
-        let authentication = Authentication::new(login);
+        let authentication = Authentication::new(login, self.node());
         let response = self.exchange(&authentication.handshake_request(), timeout_ms).await?;
         let mut state = self.step(authentication, move |it| it.after_handshake(&response)).await?;
         loop {
@@ -135,7 +142,10 @@ impl NodeConnection {
         step: impl FnOnce(&mut Authentication) -> Result<Next, LoginError> + Send + 'static,
     ) -> Result<(Authentication, Next), NodeErrorCause> {
         let job = move || step(&mut authentication).map(|next| (authentication, next));
-        let result = self.env.run_blocking(job).await;
+        let result = match self.session.as_ref().map(|session| &session.login) {
+            Some(Login::Kerberos(_)) => self.env.run_for_login(LoginWork::Kdc, job).await,
+            _ => self.env.run_blocking(job).await,
+        };
         result.unwrap_or_else(|error| Err(LoginError(error.to_string()))).map_err(|error| {
             tracing::warn!(node = self.node(), %error,
                 "cannot authenticate to another node (check the JAAS configuration and the mechanism of its listener)");

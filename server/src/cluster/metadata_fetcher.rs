@@ -16,6 +16,7 @@ use millrace_controller::{fetched_records, snapshot_part};
 use millrace_engine::boot::cluster::{ObserverIdentity, Quorum, QuorumError};
 use millrace_formats::types::{NodeId, Uuid};
 use millrace_io::Env;
+use millrace_metadata::features::LEVEL_KAFKA_3_9;
 use millrace_metadata::observer::{
     FetchTarget, FetchedMetadata, ObserverFetch, ObserverReply, QuorumLeader,
 };
@@ -34,8 +35,6 @@ use crate::protocol::messages::fetch_snapshot::{
 use crate::protocol::messages::{DescribeClusterRequest, FetchRequest, FetchSnapshotRequest};
 
 const TOPIC: &str = "__cluster_metadata";
-/// The `metadata.version` of Apache Kafka 4.0.
-const KAFKA_4_METADATA_VERSION: i16 = 25;
 /// DescribeCluster: describe the controllers.
 const CONTROLLERS: i8 = 2;
 /// After this many failures in a row, the delay between attempts does not grow any more.
@@ -239,9 +238,9 @@ impl State {
         // A running broker does not stop when older controllers take over.
         if !self.is_accepted.get() {
             let max = connection.metadata_version_max();
-            if max.is_none_or(|max| max < KAFKA_4_METADATA_VERSION) {
+            if max.is_none_or(|max| max < LEVEL_KAFKA_3_9) {
                 return Err(QuorumError::Refused(format!(
-                    "controller {} is too old: upgrade the controllers to Apache Kafka 4.0 or later",
+                    "controller {} is too old: upgrade the controllers to Apache Kafka 3.9 or later",
                     connection.node()
                 )));
             }

@@ -123,9 +123,9 @@ fn a_stranger_at_one_address_stops_no_broker() {
 }
 
 #[test]
-fn controllers_older_than_kafka_4_are_refused() {
-    // The highest metadata.version of Apache Kafka 3.9.1 and 4.0.0.
-    for (max_version, is_refused) in [(21, true), (25, false)] {
+fn controllers_older_than_kafka_3_9_are_refused() {
+    // The highest metadata.version of Apache Kafka 3.8.1 and 3.9.1.
+    for (max_version, is_refused) in [(20, true), (21, false)] {
         let reply = on_shard(move |env| async move {
             let answer = |header: &_, _| Some(response_frame(header, &leader_of(None)).unwrap());
             let controller = start_node_with(&env, versions_of(max_version), answer).await;
@@ -133,7 +133,7 @@ fn controllers_older_than_kafka_4_are_refused() {
         });
         match reply {
             Err(QuorumError::Refused(reason)) if is_refused => {
-                assert!(reason.contains("upgrade the controllers to Apache Kafka 4.0"), "{reason}");
+                assert!(reason.contains("upgrade the controllers to Apache Kafka 3.9"), "{reason}");
             }
             reply => assert!(!is_refused && reply.is_ok(), "{reply:?}"),
         }

@@ -62,7 +62,7 @@ pub(super) fn scram_digest(image: &MetadataImage, code: i8, user: &str) -> Optio
 const fn scram_code(mechanism: Mechanism) -> Option<i8> {
     match mechanism {
         Mechanism::Scram(hash) => Some(hash as i8),
-        Mechanism::Plain | Mechanism::OAuthBearer => None,
+        Mechanism::Plain | Mechanism::OAuthBearer | Mechanism::Gssapi => None,
     }
 }
 
@@ -93,9 +93,9 @@ fn attempts(
                 }
                 let password = Password { user: user.clone(), password: password.clone() };
                 match mechanism {
-                    Mechanism::Plain => Login::Plain(password).start(),
-                    Mechanism::Scram(hash) => Login::Scram(hash, password).start(),
-                    Mechanism::OAuthBearer => continue,
+                    Mechanism::Plain => Login::Plain(password).start(""),
+                    Mechanism::Scram(hash) => Login::Scram(hash, password).start(""),
+                    Mechanism::OAuthBearer | Mechanism::Gssapi => continue,
                 }
             }
         };

@@ -19,8 +19,6 @@ pub struct KafkaApi {
 
 const ACLS: &str =
     "the code 0 (`UNKNOWN`) is treated like any undefined code; Kafka closes the connection";
-const NO_TOKENS: &str =
-    "the response is that of a plaintext listener, where tokens are not allowed";
 const QUORUM: &str = "a single node returns `UNSUPPORTED_VERSION`, like a static quorum of Kafka";
 const SHARE_STATE: &str =
     "a repeated partition, and impossible offsets or states, get `INVALID_REQUEST`";
@@ -51,9 +49,9 @@ kafka_apis! {
     14 SyncGroup 0 5 "";
     15 DescribeGroups 0 6 "a group that is named twice is described once";
     16 ListGroups 0 5 "";
-    17 SaslHandshake 0 1 "there is no Kerberos; another request during an authentication closes the connection, after `ILLEGAL_SASL_STATE` only if its response has a top-level error code";
+    17 SaslHandshake 0 1 "another request during an authentication closes the connection, after `ILLEGAL_SASL_STATE` only if its response has a top-level error code";
     18 ApiVersions 0 5 "";
-    19 CreateTopics 2 7 "millrace's controllers have no `create.topic.policy.class.name`";
+    19 CreateTopics 2 7 "millrace's controllers have [settings](../operate/topic-policies.md) instead of `create.topic.policy.class.name`";
     20 DeleteTopics 1 6 "";
     21 DeleteRecords 0 2 "";
     22 InitProducerId 0 5 "a fenced producer cannot abort the transaction of its successor";
@@ -72,10 +70,10 @@ kafka_apis! {
     35 DescribeLogDirs 1 5 "";
     36 SaslAuthenticate 0 2 "SCRAM answers an unknown user with a made-up salt, and rejects it at the next step";
     37 CreatePartitions 0 3 "not for `__share_group_state`, nor for `__consumer_offsets` in a cluster";
-    38 CreateDelegationToken 1 3 NO_TOKENS;
-    39 RenewDelegationToken 1 2 NO_TOKENS;
-    40 ExpireDelegationToken 1 2 NO_TOKENS;
-    41 DescribeDelegationToken 1 3 NO_TOKENS;
+    38 CreateDelegationToken 1 3 "the owner must be a user, and can have 10,000 tokens";
+    39 RenewDelegationToken 1 2 "";
+    40 ExpireDelegationToken 1 2 "";
+    41 DescribeDelegationToken 1 3 "";
     42 DeleteGroups 0 3 "";
     43 ElectLeaders 0 2 "";
     44 IncrementalAlterConfigs 0 1 "";
@@ -183,7 +181,7 @@ const TOOLS: &str = "
 | `kafka-metadata-quorum` | everything; a single node has no voters to add or remove |
 | `kafka-transactions` | `list`, `describe`, `describe-producers`, `find-hanging` and `abort` |
 | `kafka-acls` | everything, with an [authorizer](../operate/security.md#authorization) |
-| `kafka-delegation-tokens` | the same error as from a Kafka broker without delegation tokens |
+| `kafka-delegation-tokens` | everything |
 | `kafka-client-metrics` | everything; subscriptions are stored, but the broker does not ask clients for metrics |
 | `kafka-broker-api-versions`, `kafka-dump-log` and the performance tools | everything |
 ";

@@ -148,6 +148,7 @@ impl ControllerTemplate {
             limits: RefCell::new((Arc::clone(&config), limits)),
         });
         token_keys::watch(&acceptor.node);
+        acceptor.node.start_token_expiry();
         if config.has_broker() {
             // The broker checks the certificates of its listeners when it has their dynamic settings.
             certificates::watch(&acceptor.node);

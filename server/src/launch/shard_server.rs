@@ -173,6 +173,7 @@ impl ServerTemplate {
         });
         self.console_queues.serve(&broker);
         token_keys::watch(&acceptor.node);
+        acceptor.node.start_token_expiry();
         let mut result = certificates::open(&acceptor.node).await;
         learn_controller_versions(&broker).await;
         if result.is_ok() && broker.client.shard() == 0 {

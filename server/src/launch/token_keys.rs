@@ -1,4 +1,4 @@
-//! Keeps the keys of the identity providers of OAUTHBEARER listeners up to date.
+//! Checks the keytabs of listeners, and keeps the keys of their identity providers up to date.
 
 use std::sync::Arc;
 
@@ -16,13 +16,19 @@ fn sources(config: &BrokerConfig) -> impl Iterator<Item = (&String, &Arc<KeySour
     config.sasl.listeners.iter().flat_map(|(name, listener)| {
         listener.mechanisms.iter().filter_map(move |mechanism| match &mechanism.users {
             Users::OAuthBearer(verifier) => Some((name, &verifier.keys)),
-            Users::Plain(_) | Users::Scram(_) => None,
+            Users::Strimzi(verifier) => Some((name, verifier.keys()?)),
+            Users::Plain(_) | Users::Scram(_) | Users::Kerberos(_) => None,
         })
     })
 }
 
 /// Fetches the keys before the shards start, which blocks.
 pub(super) fn open(config: &BrokerConfig) -> Result<(), LaunchError> {
+    for (name, verifier) in config.sasl.ticket_verifiers() {
+        verifier
+            .open()
+            .map_err(|cause| engine_error(format!("listener {name}: GSSAPI: {cause}")))?;
+    }
     sources(config).try_for_each(|(name, keys)| {
         keys.open().map_err(|cause| {
             engine_error(format!("listener {name}: sasl.oauthbearer.jwks.endpoint.url: {cause}"))
@@ -39,9 +45,12 @@ pub(super) fn watch(node: &Service) {
 
 async fn refresh(node: Service, keys: Arc<KeySource>) {
     let env = node.client.env();
-    let mut last = env.now();
+    let (mut last, mut aged) = (env.now(), env.now());
     while node.metadata_owner.refreshes_keys() && !node.client.is_stopping() {
         env.sleep_until(env.now().plus_ms(CHECK_INTERVAL_MS)).await;
+        let elapsed_ms = env.now().ms_since(aged);
+        aged = aged.plus_ms(elapsed_ms);
+        keys.age(elapsed_ms);
         if env.now().ms_since(last) >= keys.interval_ms() {
             let keys = Arc::clone(&keys);
             if let Err(error) = env.run_blocking(move || keys.refresh()).await {

@@ -3,7 +3,7 @@
 ARG MILLRACE_COMMIT=unknown
 
 FROM docker.io/library/rust:1.95.0-bookworm AS build
-RUN apt-get update && apt-get install -y --no-install-recommends busybox ca-certificates netcat-openbsd python3
+RUN apt-get update && apt-get install -y --no-install-recommends busybox ca-certificates libgssapi-krb5-2 netcat-openbsd python3
 WORKDIR /source
 COPY . .
 ARG MILLRACE_COMMIT

@@ -38,7 +38,8 @@ TEXTS = {
     "etc/nsswitch.conf": "passwd: files\ngroup: files\nhosts: files dns\n",
 }
 # The Debian packages of the programs and libraries, whose licenses the image has to contain.
-PACKAGES = ("bash", "busybox", "ca-certificates", "coreutils", "libbsd0", "libc6", "libgcc-s1", "libmd0", "libtinfo6", "netcat-openbsd")
+PACKAGES = ("bash", "busybox", "ca-certificates", "coreutils", "libbsd0", "libc6", "libgcc-s1", "libmd0", "libtinfo6", "netcat-openbsd",
+            "libcom-err2", "libgssapi-krb5-2", "libkeyutils1")
 LICENSES = ("GPL-2", "GPL-3", "LGPL-2.1", "MPL-2.0")
 MOZILLA_AUTHORITIES = Path("/usr/share/ca-certificates/mozilla")
 
@@ -118,6 +119,18 @@ def libraries(program: Path) -> set[Path]:
     return {Path(path) for path in re.findall(r"(?:=> |^\s*)(/.*) \(0x", listing, re.MULTILINE)}
 
 
+def kerberos_libraries() -> set[Path]:
+    """The programs load these only if Kerberos is configured, so `ldd` does not list them."""
+    def find() -> list[str]:
+        return re.findall(r"libgssapi_krb5\.so\.2 \(libc6,.*64.*\) => (/.*)", output_of("/sbin/ldconfig", "-p"))
+
+    if not find():
+        install("libgssapi-krb5-2")
+    if not (paths := find()):
+        raise BuildError("the Kerberos library is missing: install it (Debian: apt-get install libgssapi-krb5-2)")
+    return {Path(paths[0]), *libraries(Path(paths[0]))}
+
+
 def add_programs(root: RootFileSystem, binaries: Path) -> None:
     programs = {name: binaries / name for name in PROGRAMS} | system_programs()
     for name, program in programs.items():
@@ -126,7 +139,7 @@ def add_programs(root: RootFileSystem, binaries: Path) -> None:
         if name in PROGRAMS and not output_of(program.resolve(), "--version").startswith(name):
             raise BuildError(f"{program} does not run here: build the image on a machine of its architecture")
         root.file(f"usr/bin/{name}", program.read_bytes(), 0o755)
-    for library in sorted(set().union(*map(libraries, programs.values()))):
+    for library in sorted(kerberos_libraries().union(*map(libraries, programs.values()))):
         root.file(str(library.relative_to("/")), library.read_bytes(), 0o755)
     # As in Confluent's images, whose health checks use /dev/tcp with `sh`.
     root.link("usr/bin/sh", "bash")

@@ -99,7 +99,8 @@ fn fuzz_sasl(input: &[u8]) {
         2 => (ScramVerifier::new(ScramHash::Sha512, "c").start(), None),
         _ => (token_verifier().start(), Some(SIGNATURE)),
     };
-    let context = ServerContext { credentials: &ScramCredentials::default(), now_ms: 0 };
+    let credentials = ScramCredentials::default();
+    let context = ServerContext::new(&credentials, 0);
     let mut nonce = String::new();
     for message in messages.split(|byte| *byte == NEXT) {
         // No mutation guesses the nonce of the server, which the rest of SCRAM depends on.

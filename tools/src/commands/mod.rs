@@ -8,6 +8,7 @@ mod connection;
 mod console_consumer;
 mod console_producer;
 mod consumer_groups;
+mod delegation_tokens;
 mod delete_records;
 mod double;
 mod error;
@@ -72,6 +73,8 @@ enum KafkaCommand {
     Configs(configs::ConfigsArgs),
     /// Lists, adds and removes access control lists, like kafka-acls.sh.
     Acls(acls::AclsArgs),
+    /// Creates, renews, expires and describes delegation tokens, like kafka-delegation-tokens.sh.
+    DelegationTokens(delegation_tokens::TokensArgs),
     /// Moves replicas between brokers and log directories as a file says, like kafka-reassign-partitions.sh.
     ReassignPartitions(reassign_partitions::ReassignArgs),
     /// Evens out the bytes, replicas and leaders of the brokers, or changes the replication factor of topics.
@@ -188,6 +191,7 @@ impl KafkaCommand {
             Self::LogDirs(args) => args.run(out),
             Self::Configs(args) => args.run(out),
             Self::Acls(args) => args.run(out),
+            Self::DelegationTokens(args) => args.run(out),
             Self::ReassignPartitions(args) => args.run(out),
             Self::Rebalance(args) => args.run(out),
             Self::Decommission(args) => args.run(out),

@@ -61,6 +61,10 @@ const TOKEN_CLIENT: (&str, &str) = (
 );
 const ENDPOINT: (&str, &str) =
     ("server/security/src/sasl/oauth/endpoint.rs", "reads keys and tokens on helper threads");
+const KERBEROS: (&str, &str) = (
+    "server/security/src/sasl/kerberos/library.rs",
+    "loads the Kerberos library, and never on a shard",
+);
 const QUORUM: (&str, &str) =
     ("server/quorum/src/store/open.rs", "a launcher looks at the state file before any shard runs");
 const FLOOR: (&str, &str) = ("bench/src/baseline/direct_io.rs", "measures the bare device");
@@ -87,6 +91,8 @@ pub const BANS: &[BannedTokens] = &[
                 "engine/io/src/memory/",
                 "non-temporal stores: docs/internals/decisions/0002-aligned-memory.md",
             ),
+            KERBEROS,
+            ("server/security/src/sasl/kerberos/gss.rs", "the calls of the Kerberos library"),
             ("bench/src/sys/", "safe wrappers of system calls"),
             (
                 "server/src/main.rs",
@@ -186,6 +192,7 @@ pub const BANS: &[BannedTokens] = &[
         except: &[
             LAUNCH,
             LOCK,
+            ("server/security/src/sasl/oauth/strimzi/options.rs", "retries on helper threads"),
             ("engine/io/src/ring/locked_memory.rs", "runs before the shards start"),
         ],
         instead: TIME,
@@ -195,7 +202,7 @@ pub const BANS: &[BannedTokens] = &[
         scope: BROKER,
         except: &[
             IO, LOCK, STOP, CONFIG, USER_FILE, PROVIDERS, LAUNCH, PROCESS, QUARANTINE, STORES,
-            ENDPOINT, QUORUM,
+            ENDPOINT, QUORUM, KERBEROS,
         ],
         instead: FILES,
     },

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use crossbeam_queue::ArrayQueue;
 use futures_lite::future::BoxedLocal;
 use millrace_formats::types::{Nanos, ShardId, TimestampMs};
 
@@ -14,7 +15,7 @@ use super::file::RingFile;
 use super::file_system::FileSystem;
 use super::options::RingOptions;
 use super::reactor::spawn;
-use super::waiting::WaitingThreads;
+use super::waiting::{LoginWork, WaitingThreads};
 use super::{sys, whole_flush};
 use crate::clock::monotonic;
 use crate::memory::Pool;
@@ -30,6 +31,8 @@ struct Inner {
     /// Only for file operations.
     blocking: Rc<BlockingThread>,
     waiting: WaitingThreads,
+    /// By [`LoginWork`].
+    logins: [WaitingThreads; 3],
     client_computations: BlockingThread,
     background_computations: BlockingThread,
     /// Flushes of a whole file system take long. Few brokers need this thread.
@@ -48,6 +51,7 @@ impl RingEnv {
         let whole_flushes = BlockingThread::new(ring.clone(), ThreadPriority::Normal);
         let file_system = FileSystem::new(ring.clone(), Arc::clone(&pool), Rc::clone(&blocking));
         let waiting = WaitingThreads::new(ring.clone(), options);
+        let logins = std::array::from_fn(|_| WaitingThreads::for_logins(ring.clone(), options));
         Self(Rc::new(Inner {
             shard,
             ring,
@@ -55,6 +59,7 @@ impl RingEnv {
             file_system,
             blocking,
             waiting,
+            logins,
             client_computations,
             background_computations,
             whole_flushes,
@@ -90,6 +95,19 @@ impl RingEnv {
         job: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
         self.0.waiting.run(job).await
+    }
+
+    pub(crate) async fn run_for_login<T: Send + 'static>(
+        &self,
+        work: LoginWork,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
+        // This future owns the job until a thread takes it.
+        let pending = Arc::new(ArrayQueue::new(1));
+        drop(pending.push(job));
+        let queued = Arc::downgrade(&pending);
+        let result = self.0.logins[work as usize].run(move || Some(queued.upgrade()?.pop()?()));
+        Ok(result.await?.expect("this future keeps the job"))
     }
 
     pub(crate) fn now(&self) -> Nanos {

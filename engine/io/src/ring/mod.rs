@@ -50,6 +50,7 @@ pub use self::options::RingOptions;
 pub use self::queues::Backend;
 pub use self::receive::ReceivedBytes;
 pub use self::stream::Stream;
+pub use self::waiting::LoginWork;
 pub use self::wake::RingWaker;
 
 #[cfg(test)]

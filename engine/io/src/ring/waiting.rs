@@ -13,6 +13,18 @@ use super::options::RingOptions;
 
 /// The most threads of one shard. Each connection to another node and each identity provider needs one at a time.
 const THREADS_MAX: usize = 64;
+const LOGIN_THREADS_MAX: usize = 8;
+
+/// A step of a login that must not run on a shard. Each kind has its own threads, so a silent service delays only the logins that need it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LoginWork {
+    /// It derives a key, or reads one from a file.
+    Local,
+    /// It may ask the key distribution center of Kerberos.
+    Kdc,
+    /// It may ask an identity provider.
+    IdentityProvider,
+}
 
 struct Helper {
     thread: BlockingThread,
@@ -21,8 +33,8 @@ struct Helper {
 }
 
 impl Helper {
-    fn new(ring: &Ring) -> Rc<Self> {
-        let thread = BlockingThread::new(ring.clone(), ThreadPriority::Normal);
+    fn new(ring: &Ring, priority: ThreadPriority) -> Rc<Self> {
+        let thread = BlockingThread::new(ring.clone(), priority);
         Rc::new(Self { thread, jobs: Arc::default() })
     }
 
@@ -34,6 +46,7 @@ impl Helper {
 /// The threads of one shard. There are as many as there have been jobs at once, and they end with the shard.
 pub(super) struct WaitingThreads {
     ring: Ring,
+    priority: ThreadPriority,
     threads_max: usize,
     first: Rc<Helper>,
     others: RefCell<Vec<Rc<Helper>>>,
@@ -41,8 +54,17 @@ pub(super) struct WaitingThreads {
 
 impl WaitingThreads {
     pub(super) fn new(ring: Ring, options: RingOptions) -> Self {
-        let threads_max = options.threads_max(THREADS_MAX);
-        Self { threads_max, first: Helper::new(&ring), ring, others: RefCell::default() }
+        Self::with(ring, ThreadPriority::Normal, options.threads_max(THREADS_MAX))
+    }
+
+    /// The threads for one kind of [`LoginWork`]. Unknown clients cause that work, so it stays off the shard's processor.
+    pub(super) fn for_logins(ring: Ring, options: RingOptions) -> Self {
+        Self::with(ring, ThreadPriority::AnyProcessor, options.threads_max(LOGIN_THREADS_MAX))
+    }
+
+    fn with(ring: Ring, priority: ThreadPriority, threads_max: usize) -> Self {
+        let first = Helper::new(&ring, priority);
+        Self { priority, threads_max, first, ring, others: RefCell::default() }
     }
 
     /// Starts the first thread now, so that jobs also run when the process may have no more threads.
@@ -73,7 +95,7 @@ impl WaitingThreads {
         if least_busy.job_count() == 0 || others.len() + 1 == self.threads_max {
             return least_busy;
         }
-        let new = Helper::new(&self.ring);
+        let new = Helper::new(&self.ring, self.priority);
         if new.thread.start().is_err() {
             return least_busy;
         }

@@ -13,7 +13,7 @@ use super::offsets_topic::PARTITIONS_IN_USE_PREFIX;
 use super::topic_name;
 use super::write_batch::WriteBatch;
 use super::{Controller, STRING_BYTES_MAX};
-use crate::broker_config::{BrokerOverrides, ConfigUpdates, ResourceConfigError};
+use crate::broker_config::{BrokerOverrides, ConfigUpdates, ResourceConfigError, TopicProperty};
 use crate::configs::{ConfigMap, ConfigResource, ResourceKind};
 use crate::group_config::{DEAD_LETTER_TOPIC, dead_letter_topic};
 use crate::topic_config::value::ConfigType;
@@ -107,7 +107,11 @@ impl Controller {
             };
         }
         match resource.kind {
-            ResourceKind::TOPIC => self.check_topic_values(batch, name, &values)?,
+            ResourceKind::TOPIC => {
+                self.check_topic_values(batch, name, &values)?;
+                let new = values.iter().filter(|(key, text)| current.get(*key) != Some(text));
+                self.check_policy(name, new.map(|(key, text)| TopicProperty::Setting(key, text)))?;
+            }
             ResourceKind::BROKER => {
                 self.check_broker_changes(batch, &resource, &changes, values)?
             }
@@ -219,7 +223,15 @@ impl Controller {
     ) -> Result<(), ControllerError> {
         let (config, mut errors) = TopicConfig::parse_lenient(values, &self.topic_defaults);
         let may_tier = !self.is_embedded && configs::has_tiered_storage(batch.image(), topic);
-        errors.retain(|error| !may_tier || *error != TopicConfigError::TieredStorage);
+        let stored = batch.image().configs.get_topic(topic);
+        errors.retain(|error| match error {
+            TopicConfigError::TieredStorage => !may_tier,
+            // A setting of Kafka 3 that has been removed must not prevent changes of the others.
+            TopicConfigError::Unknown { name } => {
+                stored.and_then(|it| it.get(name)) != values.get(name)
+            }
+            _ => true,
+        });
         let result = match errors.first() {
             Some(error) => Err(error.to_string()),
             None if config.remote_storage_enable && !topic_name::can_tier(topic) => {

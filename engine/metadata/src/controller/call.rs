@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use millrace_base::typed_call::typed_calls;
-use millrace_formats::types::{NodeId, ProducerId, TopicId, TopicPartition, Uuid};
+use millrace_formats::types::{NodeId, ProducerId, TimestampMs, TopicId, TopicPartition, Uuid};
 
 use super::acls::{CreateAcls, DeleteAcls, DeletedAcls};
 use super::client_quotas::AlterClientQuotas;
@@ -13,9 +13,10 @@ use super::cluster_calls::{
 };
 use super::error::ControllerError;
 use super::scram::AlterScramCredentials;
+use super::tokens::{ChangeToken, CreateToken, RemoveExpiredTokens};
 use crate::access::QuotaEntity;
 use crate::configs::ConfigMap;
-use crate::record::{Endpoint, FeatureRange, RegisterController};
+use crate::record::{DelegationToken, Endpoint, FeatureRange, RegisterController};
 use crate::topics::PartitionImage;
 
 typed_calls! {
@@ -39,6 +40,12 @@ typed_calls! {
     AlterConfigs(AlterConfigs) -> Vec<AlterConfigResult>,
     /// Sets and deletes SCRAM credentials. Each user has a single result.
     AlterScramCredentials(AlterScramCredentials) -> Vec<(String, Result<(), ControllerError>)>,
+    /// Creates a delegation token.
+    CreateToken(Box<CreateToken>) -> Result<Box<DelegationToken>, ControllerError>,
+    /// Renews or expires a delegation token. The reply is its new expiry time.
+    ChangeToken(Box<ChangeToken>) -> Result<TimestampMs, ControllerError>,
+    /// Removes expired delegation tokens. The reply is their number.
+    RemoveExpiredTokens(RemoveExpiredTokens) -> usize,
     /// Sets and removes client quotas. Each entity has a single result.
     AlterClientQuotas(AlterClientQuotas) -> Vec<(QuotaEntity, Result<(), ControllerError>)>,
     /// Adds access control entries.

@@ -12,6 +12,7 @@ use super::offsets_topic::OffsetsTopic;
 use super::topic_name::OF_FIXED_SIZE;
 use super::write_batch::WriteBatch;
 use super::{CALL_PARTITIONS_MAX, Controller, Random, assignment};
+use crate::broker_config::TopicProperty;
 use crate::topics::TopicImage;
 
 impl Controller {
@@ -65,6 +66,7 @@ impl Controller {
         if let Some(&(_, why)) = OF_FIXED_SIZE.iter().find(|(name, _)| requested.name == *name) {
             return Err(ControllerError::InvalidPartitions(why.to_owned()));
         }
+        self.check_policy(&topic.name, [TopicProperty::Partitions(requested.count)])?;
         let additional = requested.count - count;
         if i64::from(additional) > CALL_PARTITIONS_MAX {
             let message = "Excessively large number of partitions per request.";

@@ -10,6 +10,7 @@ use super::call::{CreateTopicResult, CreatedTopic, NewTopic};
 use super::error::ControllerError;
 use super::write_batch::WriteBatch;
 use super::{CALL_PARTITIONS_MAX, Controller, Random, assignment, topic_name};
+use crate::broker_config::TopicProperty;
 use crate::configs::{ConfigMap, ResourceKind};
 use crate::record;
 
@@ -72,6 +73,13 @@ impl Controller {
                 .unwrap_or(i16::MAX),
             configs,
         };
+        let layout = [
+            TopicProperty::Name,
+            TopicProperty::Partitions(created.partitions),
+            TopicProperty::Replicas(replicas.first().map_or(0, Vec::len)),
+        ];
+        let settings = created.configs.iter().map(|(key, text)| TopicProperty::Setting(key, text));
+        self.check_policy(&topic.name, layout.into_iter().chain(settings))?;
         let name = topic.name.as_str().into();
         let mut records = vec![record::Topic { name, topic_id }.into()];
         records.extend(created.configs.iter().map(|(name, value)| {

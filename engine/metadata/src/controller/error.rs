@@ -43,7 +43,7 @@ pub enum ControllerError {
     /// The call is invalid.
     #[error("{0}")]
     InvalidRequest(String),
-    /// The call exceeds a limit.
+    /// The call exceeds a limit, or violates the policy for topics.
     #[error("{0}")]
     PolicyViolation(String),
     /// `delete.topic.enable` is off.
@@ -100,6 +100,15 @@ pub enum ControllerError {
     /// The broker has no replica of the partition.
     #[error("{0}")]
     NotReplica(String),
+    /// No delegation token has the password.
+    #[error("The delegation token does not exist.")]
+    TokenNotFound,
+    /// The caller is neither the owner nor a renewer of the token.
+    #[error("Only the owner and the renewers may change a delegation token.")]
+    TokenOwnerMismatch,
+    /// The token can only be removed.
+    #[error("The delegation token has expired.")]
+    TokenExpired,
 }
 
 impl ControllerError {

@@ -32,6 +32,7 @@ mod reassign_partitions;
 mod register_broker;
 pub mod scram;
 pub mod start_epoch;
+pub mod tokens;
 pub mod topic_name;
 mod unregister_controller;
 mod update_features;
@@ -51,7 +52,7 @@ use millrace_formats::types::{LeaderEpoch, NodeId, Offset, TimestampMs};
 
 use self::cluster::{ClusterState, reassignment, registration};
 use self::write_batch::WriteBatch;
-use super::broker_config::{BrokerOverrides, DynamicBrokerConfig};
+use super::broker_config::{BrokerOverrides, DynamicBrokerConfig, TopicProperty};
 use super::delta::MetadataUpdate;
 use super::image::{MetadataImage, Provenance};
 use super::preferred_dirs::PreferredDirs;
@@ -240,6 +241,11 @@ impl Controller {
                 R::UnregisterController(self.unregister_controller(batch, call.controller_id))
             }
             C::AlterScramCredentials(call) => R::AlterScramCredentials(scram::alter(batch, call)),
+            C::CreateToken(it) => R::CreateToken(tokens::create(batch, *it, now_ms, random)),
+            C::ChangeToken(call) => R::ChangeToken(tokens::change(batch, *call, now_ms)),
+            C::RemoveExpiredTokens(_) => {
+                R::RemoveExpiredTokens(tokens::remove_expired(batch, now_ms))
+            }
             C::CreateAcls(call) => R::CreateAcls(acls::create(batch, &call, random)),
             C::DeleteAcls(call) => R::DeleteAcls(acls::delete(batch, &call)),
             C::UnregisterBroker(call) => {
@@ -309,6 +315,18 @@ impl Controller {
             self.topic_defaults = self.broker_config.settings(&self.overrides).topic_defaults;
         }
         ControllerResult { base_offset, records, update: Some(update), reply }
+    }
+
+    /// The broker's own topics are exempt from the policy.
+    fn check_policy<'a>(
+        &self,
+        topic: &str,
+        properties: impl IntoIterator<Item = TopicProperty<'a>>,
+    ) -> Result<(), ControllerError> {
+        let mut checked = properties.into_iter().filter(|_| !topic_name::is_of_broker(topic));
+        checked
+            .try_for_each(|property| self.broker_config.check_policy(topic, property))
+            .map_err(ControllerError::PolicyViolation)
     }
 
     fn add_collision_key(&mut self, name: &Arc<str>) {

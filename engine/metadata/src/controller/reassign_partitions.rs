@@ -6,6 +6,7 @@ use super::call::PartitionReassignment;
 use super::cluster::reassignment;
 use super::error::ControllerError;
 use super::write_batch::WriteBatch;
+use crate::broker_config::TopicProperty;
 
 impl Controller {
     /// A single node is the only one with replicas, so there a partition can only be assigned to the replicas that it already has.
@@ -25,6 +26,11 @@ impl Controller {
         })?;
         if let Some(replicas) = &call.replicas {
             validate_manual_assignment(&image.cluster, replicas, None)?;
+            // A topic that is older than the policy can still move.
+            let count = partition.replicas.len().saturating_sub(partition.adding_replicas.len());
+            let change =
+                (replicas.len() != count).then_some(TopicProperty::Replicas(replicas.len()));
+            self.check_policy(name, change)?;
         }
         let target = self.target(image, self.topic_rules(image, topic), partition);
         let change = match &call.replicas {

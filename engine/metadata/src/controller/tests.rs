@@ -7,6 +7,7 @@ mod features;
 mod long_names;
 mod model;
 mod tiering;
+mod tokens;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

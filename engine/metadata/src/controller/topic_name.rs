@@ -36,7 +36,12 @@ pub fn is_internal(name: &str) -> bool {
 /// Whether `remote.storage.enable` applies to the topic. As in Kafka, the broker's own topics stay local.
 #[must_use]
 pub fn can_tier(name: &str) -> bool {
-    !is_internal(name) && name != REMOTE_LOG_METADATA
+    !is_of_broker(name)
+}
+
+/// Whether brokers create the topic for their own state.
+pub(super) fn is_of_broker(name: &str) -> bool {
+    is_internal(name) || name == REMOTE_LOG_METADATA
 }
 
 /// Validates the name of a topic, which becomes part of file names and metric names.

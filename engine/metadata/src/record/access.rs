@@ -53,3 +53,11 @@ message! {
         token_id: Str,
     }
 }
+
+impl DelegationToken {
+    /// Whether the token can neither be used nor renewed any more.
+    #[must_use]
+    pub fn is_expired(&self, now_ms: TimestampMs) -> bool {
+        self.expiration_timestamp.min(self.max_timestamp) < now_ms
+    }
+}

@@ -157,7 +157,7 @@ records! {
     19 RemoveAccessControlEntry,
     /// Has no effect.
     20 NoOp,
-    /// The state of a migration from ZooKeeper, which has no effect.
+    /// The state of a migration from ZooKeeper.
     21 ZkMigrationState,
     /// Removes the SCRAM credential of a user.
     22 RemoveUserScramCredential,

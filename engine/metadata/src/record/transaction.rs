@@ -23,7 +23,7 @@ message! {
     pub struct NoOp(0..=0, flexible 0..) {
     }
 
-    /// The state of a migration from ZooKeeper. It has no effect.
+    /// The state of a migration from ZooKeeper.
     pub struct ZkMigrationState(0..=0, flexible 0..) {
         /// 0 is none, 1 migration, 2 pre-migration, 3 post-migration.
         zk_migration_state: i8,

@@ -63,10 +63,10 @@ const RECORDS: &[Row] = &[
         HonouredOrRefused("Without `authorizer.class.name`, the broker does not start while any ACL exists. A running one closes the \
                            connections of all clients and followers and has itself fenced, until the last ACL is removed.")),
     (&["UserScramCredential", "RemoveUserScramCredential"], Honoured("")),
-    (&["DelegationToken", "RemoveDelegationToken"],
-        NoEffect("Tokens need `delegation.token.secret.key`, which is refused. Snapshots keep them.")),
+    (&["DelegationToken", "RemoveDelegationToken"], Honoured("The tokens work with the same `delegation.token.secret.key`.")),
     (&["ClientQuota"], Honoured("See [quotas](../operate/quotas.md).")),
-    (&["NoOp", "ZkMigrationState"], NoEffect("Kafka's brokers ignore them too.")),
+    (&["ZkMigrationState"], HonouredOrRefused("No node starts until the migration from ZooKeeper is complete.")),
+    (&["NoOp"], NoEffect("Kafka's brokers ignore it too.")),
     (&[ANY_OTHER], Refused("The broker stops at a record of an unknown type or version, and does not start.")),
 ];
 
@@ -145,18 +145,21 @@ const BROKER_SETTINGS: &[Row] = &[
     (&["metadata.log.dir"],
         HonouredOrRefused("A controller of a quorum uses it. A single node does not start if only this directory has a metadata log.")),
     (&["sasl.enabled.mechanisms", "sasl.jaas.config", "sasl.server.max.receive.size", "sasl.mechanism.*"],
-        HonouredOrRefused("The broker does not start if it would need Kerberos or a login module that is not Kafka's. With a SASL \
+        HonouredOrRefused("The broker does not start if it would need a login module that is neither Kafka's nor Java's for Kerberos. With a SASL \
                            listener, it stops at a dynamic SASL setting that differs from `server.properties`, and does not start.")),
     (&["sasl.oauthbearer.assertion.*"], Refused("The broker does not start if it would need an assertion to get a token.")),
     (&["sasl.oauthbearer.*", "sasl.login.*.timeout.ms", "sasl.login.refresh.window.factor", "sasl.server.callback.handler.class",
        "sasl.login.callback.handler.class"],
-        HonouredOrRefused("The broker does not start with a class that is not Kafka's, or if it would accept unsigned tokens.")),
-    (&["sasl.client.callback.handler.class", "sasl.login.class", "delegation.token.secret.key"],
-        Refused("Where SASL is used, the broker does not start with delegation tokens or with a class that is not Kafka's.")),
-    (&["sasl.kerberos.*", "delegation.token.*"], NoEffect("They apply only to Kerberos and to delegation tokens, which are refused.")),
-    (&["sasl.*"], NoEffect("The broker gets a new token when a connection needs one.")),
-    (&["ssl.engine.factory.class", "ssl.provider", "ssl.secure.random.implementation", "security.providers", "principal.builder.class"],
+        HonouredOrRefused("The broker does not start with a class that is neither Kafka's nor [Strimzi's](../operate/oauth.md#strimzis-classes), \
+                           or if it would accept unsigned tokens.")),
+    (&["sasl.client.callback.handler.class", "sasl.login.class"],
+        Refused("Where SASL is used, the broker does not start with a class that is not Kafka's.")),
+    (&["sasl.kerberos.principal.to.local.rules", "sasl.kerberos.service.name"], Honoured("")),
+    (&["sasl.*"], NoEffect("The broker gets a new token or ticket when a connection needs one.")),
+    (&["ssl.engine.factory.class", "ssl.provider", "ssl.secure.random.implementation", "security.providers"],
         Refused("The broker does not start if a listener would use a class or provider that is not Kafka's default.")),
+    (&["principal.builder.class"],
+        HonouredOrRefused("The broker does not start with another class than Kafka's default and Strimzi's `OAuthKafkaPrincipalBuilder`.")),
     (&["ssl.*"],
         HonouredOrRefused("Where TLS is used, the broker does not start with a store that is not PEM, \
                            PKCS12 or JKS, or without a version and a cipher suite that it has. The same holds for dynamic values.")),
@@ -169,7 +172,8 @@ const BROKER_SETTINGS: &[Row] = &[
         Refused("With another class than Kafka's default, the broker warns, and refuses share groups.")),
     (&["group.streams.topology.description.plugin.class"], Reported("The broker stores no descriptions of topologies.")),
     (&["create.topic.policy.class.name", "alter.config.policy.class.name"],
-        Refused("A single node or a controller does not start. Kafka's controllers apply the policies for millrace's brokers too.")),
+        Refused("A single node or a controller does not start: use [settings](../operate/topic-policies.md) instead. \
+                 Kafka's controllers apply the policies for millrace's brokers too.")),
     (&["client.quota.callback.class"], Refused("The broker does not start.")),
     (&["metric.reporters", "kafka.metrics.reporters"], Reported("Metrics are available at the admin port.")),
     (&["offsets.topic.compression.codec", "share.coordinator.state.topic.compression.codec"],

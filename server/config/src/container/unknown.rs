@@ -89,7 +89,7 @@ pub(super) fn is_understood(key: &str) -> bool {
 }
 
 fn is_mechanism(name: &str) -> bool {
-    name == "gssapi" || Mechanism::parse(&name.to_uppercase()).is_some()
+    Mechanism::parse(&name.to_uppercase()).is_some()
 }
 
 pub(super) fn concerns_access_or_data(key: &str) -> bool {

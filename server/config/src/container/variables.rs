@@ -186,6 +186,8 @@ impl Variables {
             Some(rest) if JVM_VARIABLES.contains(&rest) && jaas::file_name(value).is_some() => {
                 return;
             }
+            // The launch reports what becomes of each agent.
+            Some(rest) if JVM_VARIABLES.contains(&rest) && value.contains("-javaagent:") => return,
             Some(rest) if JVM_VARIABLES.contains(&rest) => {
                 let message = "this variable has no effect: millrace does not run on a JVM";
                 return self.notices.push(Notice::info(name, message));

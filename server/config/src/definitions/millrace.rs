@@ -57,6 +57,16 @@ definitions! {
         "How long a client may take for its TLS handshake, and for each authentication with SASL, before the broker closes the connection.";
     "millrace.initial.scram.credentials" Password null [Any] Medium supported
         "The SCRAM users that a single node or a new quorum creates at its first start, such as `SCRAM-SHA-512=[name=admin,password=secret]`, separated by commas. The syntax is that of `kafka-storage format --add-scram`. Later starts change no user.";
+    "millrace.topic.policy.name.pattern" String null [Any] Medium supported
+        "A regular expression that the whole name of a new topic must match. Controllers and single nodes enforce the [policy](../operate/topic-policies.md).";
+    "millrace.topic.policy.partitions" String null [Any] Medium supported
+        "The numbers of partitions that a topic may get, such as `1..64`.";
+    "millrace.topic.policy.replicas" String null [Any] Medium supported
+        "The numbers of replicas that a partition may get, such as `3..` or `3|5`.";
+    "millrace.topic.policy.settings" List "" [Any] Medium supported
+        "The values that clients may give settings of topics, such as `retention.ms=..604800000,cleanup.policy=delete`.";
+    "millrace.topic.policy.exempt.pattern" String null [Any] Low supported
+        "A regular expression for the names of topics to which the policy does not apply. The broker's own topics are always exempt.";
     "millrace.allow.plaintext.non.loopback" Boolean null [Any] High supported
         "Whether other machines may connect to listeners without encryption and authentication. `true` allows it, `false` refuses to start with such a listener, and by default the broker starts with a warning. `PLAIN` without TLS needs `true`, unless the listener advertises a loopback address.";
 }

@@ -5,18 +5,18 @@ use super::*;
 definitions! {
     "authorizer.class.name" String "" [NonNull] Low supported
         "`org.apache.kafka.metadata.authorizer.StandardAuthorizer` enforces ACLs; no other class is available. `super.users` (such as `User:alice;User:bob`) names the principals that may do everything, and `allow.everyone.if.no.acl.found=true` opens the resources that have no ACL.";
-    "principal.builder.class" Class "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder" [Any] Medium unsupported CLASSES
-        "Java class that builds the principal of a connection.";
+    "principal.builder.class" Class "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder" [Any] Medium supported
+        "It may also name Strimzi's `OAuthKafkaPrincipalBuilder`. Other Java classes stop the start.";
     "security.providers" String null [Any] Low unsupported CLASSES
         "Java classes that provide security algorithms.";
-    "delegation.token.expiry.check.interval.ms" Long "3600000" [AtLeast(1)] Low unsupported TOKENS
+    "delegation.token.expiry.check.interval.ms" Long "3600000" [AtLeast(1)] Low supported
         "How often expired delegation tokens are removed.";
-    "delegation.token.expiry.time.ms" Long "86400000" [AtLeast(1)] Medium unsupported TOKENS
+    "delegation.token.expiry.time.ms" Long "86400000" [AtLeast(1)] Medium supported
         "How long a delegation token is valid before it has to be renewed.";
-    "delegation.token.max.lifetime.ms" Long "604800000" [AtLeast(1)] Medium unsupported TOKENS
+    "delegation.token.max.lifetime.ms" Long "604800000" [AtLeast(1)] Medium supported
         "Maximum lifetime of a delegation token, including renewals.";
-    "delegation.token.secret.key" Password null [Any] Medium unsupported TOKENS
-        "Secret key that signs delegation tokens.";
+    "delegation.token.secret.key" Password null [Any] Medium supported
+        "The key from which the passwords of delegation tokens derive. All brokers and controllers need the same one. Without it, there are no tokens.";
     "ssl.allow.dn.changes" Boolean "false" [Any] Low supported
         "Whether the distinguished name may change when a certificate is replaced.";
     "ssl.allow.san.changes" Boolean "false" [Any] Low supported
@@ -66,23 +66,23 @@ definitions! {
     "sasl.client.callback.handler.class" Class null [Any] Medium unsupported CLASSES
         "Java class that handles SASL callbacks on the client side.";
     "sasl.enabled.mechanisms" List "GSSAPI" [Any] Medium supported
-        "The mechanisms of SASL listeners: `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512` and `OAUTHBEARER`. The broker does not start a SASL listener with `GSSAPI`.";
+        "The mechanisms of SASL listeners: `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512`, `OAUTHBEARER` and `GSSAPI`.";
     "sasl.jaas.config" Password null [Any] Medium supported
         "The JAAS login module of a mechanism, with the prefix `listener.name.<listener>.<mechanism>.`. It has the users of `PLAIN`, and the credentials with which the broker logs in to other nodes. Without it, the broker reads the file that `-Djava.security.auth.login.config` names in `KAFKA_OPTS`.";
-    "sasl.kerberos.kinit.cmd" String "/usr/bin/kinit" [Any] Medium unsupported KERBEROS
+    "sasl.kerberos.kinit.cmd" String "/usr/bin/kinit" [Any] Medium ignored KERBEROS
         "The path of Kerberos' `kinit`.";
-    "sasl.kerberos.min.time.before.relogin" Long "60000" [Any] Medium unsupported KERBEROS
+    "sasl.kerberos.min.time.before.relogin" Long "60000" [Any] Medium ignored KERBEROS
         "Minimum time between two Kerberos logins.";
-    "sasl.kerberos.principal.to.local.rules" List "DEFAULT" [Any] Medium unsupported KERBEROS
+    "sasl.kerberos.principal.to.local.rules" List "DEFAULT" [Any] Medium supported
         "Rules that map a Kerberos principal to a user name.";
-    "sasl.kerberos.service.name" String null [Any] Medium unsupported KERBEROS
-        "The broker's Kerberos service name.";
-    "sasl.kerberos.ticket.renew.jitter" Double "0.05" [Any] Medium unsupported KERBEROS
+    "sasl.kerberos.service.name" String null [Any] Medium supported
+        "The first component of the principals of other nodes, usually `kafka`.";
+    "sasl.kerberos.ticket.renew.jitter" Double "0.05" [Any] Medium ignored KERBEROS
         "Random jitter of the ticket renewal time, as a fraction.";
-    "sasl.kerberos.ticket.renew.window.factor" Double "0.8" [Any] Medium unsupported KERBEROS
+    "sasl.kerberos.ticket.renew.window.factor" Double "0.8" [Any] Medium ignored KERBEROS
         "Fraction of a ticket's lifetime after which it is renewed.";
     "sasl.login.callback.handler.class" Class null [Any] Medium supported
-        "For `OAUTHBEARER`, it may name Kafka's `OAuthBearerLoginCallbackHandler`. Other Java classes stop the start.";
+        "For `OAUTHBEARER`, it may name Kafka's `OAuthBearerLoginCallbackHandler` or Strimzi's `JaasClientOauthLoginCallbackHandler`. Other Java classes stop the start.";
     "sasl.login.class" Class null [Any] Medium unsupported CLASSES
         "Java class that performs logins.";
     "sasl.login.connect.timeout.ms" Int null [Any] Low supported

@@ -9,9 +9,9 @@ use millrace_security::sasl::oauth::server::TokenVerifier;
 use millrace_security::sasl::oauth::token::TokenRules;
 use millrace_security::sasl::oauth::{check_class, module, setting};
 
+use super::SERVER_HANDLER;
 use crate::settings::Settings;
 
-const HANDLER: &str = "sasl.server.callback.handler.class";
 const HANDLERS: [&str; 2] =
     ["OAuthBearerValidatorCallbackHandler", "secured.OAuthBearerValidatorCallbackHandler"];
 const VALIDATOR: &str = "sasl.oauthbearer.jwt.validator.class";
@@ -19,14 +19,14 @@ const URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
 
 pub(super) fn verifier(own: &Settings, modules: &[LoginModule]) -> Result<TokenVerifier, String> {
     let get = |key: &str| own.explicit(key).map(str::to_owned);
-    if setting(&get, HANDLER).is_none_or(|class| class.contains(".unsecured.")) {
+    if setting(&get, SERVER_HANDLER).is_none_or(|class| class.contains(".unsecured.")) {
         return Err(format!(
-            "Kafka's default validator accepts unsigned tokens, and millrace does not: set {HANDLER}, with the prefix \
+            "Kafka's default validator accepts unsigned tokens, and millrace does not: set {SERVER_HANDLER}, with the prefix \
              of the listener and the mechanism, to org.apache.kafka.common.security.oauthbearer.{}, and set {URL}",
             HANDLERS[0]
         ));
     }
-    check_class(&get, HANDLER, &HANDLERS)?;
+    check_class(&get, SERVER_HANDLER, &HANDLERS)?;
     check_class(&get, VALIDATOR, &["DefaultJwtValidator", "BrokerJwtValidator"])?;
     let url = setting(&get, URL).ok_or(format!("signatures cannot be verified without {URL}"))?;
     let keys = KeySettings {

@@ -302,6 +302,7 @@ impl Node {
     pub(super) fn adopt(&mut self, epoch_of_others: LeaderEpoch) {
         let end = self.log.borrow().end();
         self.apply_until(end.index);
+        self.refuse_zookeeper_migration();
         let Some(cluster_id) =
             self.cluster_id().map(str::to_owned).filter(|_| self.failure.is_none())
         else {

@@ -5,6 +5,7 @@ use millrace_formats::record::control::VoterKey;
 use millrace_formats::types::{LeaderEpoch, Nanos, NodeId, Uuid};
 use millrace_metadata::quorum_state::QuorumState;
 use millrace_metadata::snapshot::SnapshotId;
+use millrace_metadata::support::Refusal;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::begin_quorum_epoch::{
     BeginQuorumEpochRequestLeaderEndpoint, BeginQuorumEpochRequestPartition,
@@ -345,6 +346,16 @@ impl Node {
                 self.jobs.push(Job::Append(batches));
             }
             self.apply_until(committed.index);
+            if committed.offset == partition.high_watermark {
+                self.refuse_zookeeper_migration();
+            }
+        }
+    }
+
+    /// Only the current metadata count, because the log of a migrated cluster begins with the migration.
+    pub(super) fn refuse_zookeeper_migration(&mut self) {
+        if self.applied.image.features.is_migrating_from_zookeeper() {
+            self.fail(Refusal::ZooKeeperMigration.to_string());
         }
     }
 

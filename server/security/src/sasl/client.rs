@@ -1,6 +1,7 @@
 //! The client side of SASL, for the connections to other nodes and for the tools.
 
 use super::jaas::LoginModule;
+use super::kerberos::client::KerberosLogin;
 use super::oauth::Lookup;
 use super::oauth::client::TokenLogin;
 use super::plain::PlainClient;
@@ -28,6 +29,9 @@ pub trait ClientExchange: Send {
     /// # Errors
     /// [`LoginError`] ends the exchange.
     fn step(&mut self, challenge: &[u8]) -> Result<Option<Vec<u8>>, LoginError>;
+
+    /// The server has refused the credentials. This may block.
+    fn on_refusal(&mut self) {}
 }
 
 /// A user name and its password.
@@ -40,24 +44,25 @@ pub struct Password {
 }
 
 impl Password {
-    /// Like Kafka, prefers the module of the mechanism, and accepts the other one that has a password.
-    fn find(mechanism: Mechanism, modules: &[LoginModule]) -> Result<Self, LoginError> {
+    /// Like Kafka, prefers the module of the mechanism, and accepts the other one that has a password. Also returns whether that is of
+    /// a delegation token.
+    fn find(mechanism: Mechanism, modules: &[LoginModule]) -> Result<(Self, bool), LoginError> {
         let classes = [mechanism, Mechanism::Plain, Mechanism::Scram(ScramHash::Sha256)];
         let mut candidates = classes
             .iter()
             .flat_map(|of| modules.iter().filter(|module| module.class == of.login_module()));
         let found = candidates.find_map(|module| {
-            if module.option("tokenauth").is_some_and(|value| value.eq_ignore_ascii_case("true")) {
-                return Some(Err("delegation tokens (tokenauth) are not supported".to_owned()));
-            }
             let (user, password) = (module.option("username")?, module.option("password")?);
-            Some(Ok(Self { user: user.to_owned(), password: password.into() }))
+            Some((
+                Self { user: user.to_owned(), password: password.into() },
+                module.is_true("tokenauth"),
+            ))
         });
         let missing = || {
             let class = mechanism.login_module();
-            Err(format!("{mechanism} needs {class} with the options username and password"))
+            LoginError(format!("{mechanism} needs {class} with the options username and password"))
         };
-        found.unwrap_or_else(missing).map_err(LoginError)
+        found.ok_or_else(missing)
     }
 }
 
@@ -70,10 +75,14 @@ pub enum Login {
     Scram(ScramHash, Password),
     /// OAUTHBEARER.
     OAuthBearer(TokenLogin),
+    /// SCRAM with a delegation token.
+    Delegated(ScramHash, Password),
+    /// GSSAPI.
+    Kerberos(KerberosLogin),
 }
 
 impl Login {
-    /// Takes the credentials for a mechanism from JAAS modules, and for OAUTHBEARER also from settings.
+    /// Takes the credentials for a mechanism from JAAS modules, and for OAUTHBEARER and GSSAPI also from settings.
     ///
     /// # Errors
     /// [`LoginError`] if they have none.
@@ -83,8 +92,14 @@ impl Login {
         get: Lookup<'_>,
     ) -> Result<Self, LoginError> {
         match mechanism {
-            Mechanism::Plain => Ok(Self::Plain(Password::find(mechanism, modules)?)),
-            Mechanism::Scram(hash) => Ok(Self::Scram(hash, Password::find(mechanism, modules)?)),
+            Mechanism::Plain => Ok(Self::Plain(Password::find(mechanism, modules)?.0)),
+            Mechanism::Scram(hash) => Ok(match Password::find(mechanism, modules)? {
+                (token, true) => Self::Delegated(hash, token),
+                (password, false) => Self::Scram(hash, password),
+            }),
+            Mechanism::Gssapi => {
+                KerberosLogin::new(modules, get).map(Self::Kerberos).map_err(LoginError)
+            }
             Mechanism::OAuthBearer => {
                 TokenLogin::new(modules, get).map(Self::OAuthBearer).map_err(LoginError)
             }
@@ -96,7 +111,8 @@ impl Login {
     pub const fn mechanism(&self) -> Mechanism {
         match self {
             Self::Plain(_) => Mechanism::Plain,
-            Self::Scram(hash, _) => Mechanism::Scram(*hash),
+            Self::Scram(hash, _) | Self::Delegated(hash, _) => Mechanism::Scram(*hash),
+            Self::Kerberos(_) => Mechanism::Gssapi,
             Self::OAuthBearer(_) => Mechanism::OAuthBearer,
         }
     }
@@ -111,18 +127,20 @@ impl Login {
         let login = match self {
             Self::Plain(password) => Self::Plain(read(password)),
             Self::Scram(hash, password) => Self::Scram(*hash, read(password)),
-            Self::OAuthBearer(_) => return None,
+            Self::OAuthBearer(_) | Self::Delegated(..) | Self::Kerberos(_) => return None,
         };
         (login != *self).then_some(login)
     }
 
-    /// Begins an exchange.
+    /// Begins an exchange with the server at `address`, which is `host:port`.
     #[must_use]
-    pub fn start(&self) -> Box<dyn ClientExchange> {
+    pub fn start(&self, address: &str) -> Box<dyn ClientExchange> {
         match self {
             Self::Plain(password) => Box::new(PlainClient::new(password.clone())),
             Self::Scram(hash, password) => Box::new(ScramClient::new(*hash, password.clone())),
             Self::OAuthBearer(login) => login.start(),
+            Self::Delegated(hash, token) => Box::new(ScramClient::with_token(*hash, token.clone())),
+            Self::Kerberos(login) => login.start(address),
         }
     }
 }
@@ -146,10 +164,10 @@ pub struct Authentication {
 }
 
 impl Authentication {
-    /// Begins an authentication.
+    /// Begins an authentication at the server with this address.
     #[must_use]
-    pub fn new(login: &Login) -> Self {
-        Self { mechanism: login.mechanism(), exchange: login.start() }
+    pub fn new(login: &Login, address: &str) -> Self {
+        Self { mechanism: login.mechanism(), exchange: login.start(address) }
     }
 
     /// The first request.
@@ -191,6 +209,7 @@ impl Authentication {
         if response.error_code == 0 {
             return self.step(&response.auth_bytes, response.session_lifetime_ms);
         }
+        self.exchange.on_refusal();
         let code = ErrorCode::from_code(response.error_code);
         let name = code.unwrap_or(ErrorCode::UnknownServerError).name();
         let message = response.error_message.as_ref().map_or("no message", |text| text.as_str());

@@ -28,6 +28,12 @@ impl LoginModule {
     pub fn option(&self, name: &str) -> Option<&str> {
         self.options.get(name).map(Secret::expose)
     }
+
+    /// Whether an option is `true`, in any case.
+    #[must_use]
+    pub fn is_true(&self, name: &str) -> bool {
+        self.option(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
+    }
 }
 
 /// The modules of a JAAS file by the name of their section, such as `KafkaServer`.

@@ -1,7 +1,9 @@
 //! SASL without connections: the mechanisms as server and as client, and the JAAS text that configures them.
 
 pub mod client;
+pub mod delegation;
 pub mod jaas;
+pub mod kerberos;
 pub mod oauth;
 pub mod plain;
 pub mod scram;
@@ -23,15 +25,18 @@ pub enum Mechanism {
     Scram(ScramHash),
     /// A token of an identity provider (RFC 7628).
     OAuthBearer,
+    /// A ticket of Kerberos (RFC 4752).
+    Gssapi,
 }
 
 impl Mechanism {
     /// All mechanisms.
-    pub const ALL: [Self; 4] = [
+    pub const ALL: [Self; 5] = [
         Self::Plain,
         Self::Scram(ScramHash::Sha256),
         Self::Scram(ScramHash::Sha512),
         Self::OAuthBearer,
+        Self::Gssapi,
     ];
 
     /// The name in settings and in the protocol.
@@ -42,6 +47,7 @@ impl Mechanism {
             Self::Scram(ScramHash::Sha256) => "SCRAM-SHA-256",
             Self::Scram(ScramHash::Sha512) => "SCRAM-SHA-512",
             Self::OAuthBearer => "OAUTHBEARER",
+            Self::Gssapi => "GSSAPI",
         }
     }
 
@@ -60,7 +66,14 @@ impl Mechanism {
             Self::OAuthBearer => {
                 "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule"
             }
+            Self::Gssapi => "com.sun.security.auth.module.Krb5LoginModule",
         }
+    }
+
+    /// Whether users log in with a name and a password.
+    #[must_use]
+    pub const fn has_password(self) -> bool {
+        matches!(self, Self::Plain | Self::Scram(_))
     }
 }
 

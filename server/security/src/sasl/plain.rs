@@ -76,29 +76,37 @@ impl Verifier for PlainUsers {
 
 impl ServerExchange for PlainUsers {
     fn step(&mut self, token: &[u8], _context: &ServerContext<'_>) -> Result<Step, Failure> {
-        let text = String::from_utf8_lossy(token);
-        let parts: Vec<&str> = text.splitn(4, '\0').collect();
-        let [identity, user, password] = parts[..] else {
-            let count = parts.len();
-            let message = format!("Invalid SASL/PLAIN response: expected 3 tokens, got {count}");
-            return Err(Failure::told(message));
-        };
-        if user.is_empty() {
-            return Err(Failure::told("Authentication failed: username not specified"));
-        }
-        if password.is_empty() {
-            return Err(Failure::told("Authentication failed: password not specified"));
-        }
-        self.check(user, password).map_err(|cause| Failure {
-            message: Some("Authentication failed: Invalid username or password".to_owned()),
-            cause,
-        })?;
-        if !identity.is_empty() && identity != user {
-            return Err(Failure::other_identity());
-        }
         // As in Kafka, the principal is the name that the client has sent, so ACLs that Kafka has stored match it.
-        Ok(Step::Done { token: Vec::new(), user: user.to_owned(), expires_ms: None })
+        answer(token, &|user, password| self.check(user, password).map(|()| user.to_owned()))
     }
+}
+
+/// Processes the message of a client. `check` takes its name and its password, and returns its principal or the cause of the refusal.
+pub(super) fn answer(
+    token: &[u8],
+    check: &dyn Fn(&str, &str) -> Result<String, String>,
+) -> Result<Step, Failure> {
+    let text = String::from_utf8_lossy(token);
+    let parts: Vec<&str> = text.splitn(4, '\0').collect();
+    let [identity, user, password] = parts[..] else {
+        let count = parts.len();
+        let message = format!("Invalid SASL/PLAIN response: expected 3 tokens, got {count}");
+        return Err(Failure::told(message));
+    };
+    if user.is_empty() {
+        return Err(Failure::told("Authentication failed: username not specified"));
+    }
+    if password.is_empty() {
+        return Err(Failure::told("Authentication failed: password not specified"));
+    }
+    let principal = check(user, password).map_err(|cause| Failure {
+        message: Some("Authentication failed: Invalid username or password".to_owned()),
+        cause,
+    })?;
+    if !identity.is_empty() && identity != user {
+        return Err(Failure::other_identity());
+    }
+    Ok(Step::Done { token: Vec::new(), user: principal, expires_ms: None })
 }
 
 /// Sends the password, which completes the exchange.

@@ -3,6 +3,8 @@
 use millrace_formats::scram::ScramCredentials;
 use millrace_formats::types::TimestampMs;
 
+use super::delegation::Delegation;
+
 /// How much of a name that a client has chosen appears in the log. Characters.
 const LOGGED_CHARS_MAX: usize = 100;
 
@@ -13,21 +15,53 @@ pub trait Verifier {
 }
 
 /// The exchange with one client.
-pub trait ServerExchange {
-    /// Processes a token of the client. This runs on the shard, so it must take microseconds only.
+pub trait ServerExchange: Send {
+    /// What the step with this token needs.
+    fn effort(&self, _token: &[u8]) -> Effort {
+        Effort::Small
+    }
+
+    /// Whether the client has presented a delegation token.
+    fn is_delegated(&self) -> bool {
+        false
+    }
+
+    /// Processes a token of the client.
     ///
     /// # Errors
     /// [`Failure`] ends the exchange.
     fn step(&mut self, token: &[u8], context: &ServerContext<'_>) -> Result<Step, Failure>;
 }
 
+/// Decides where a step runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Effort {
+    /// It takes microseconds, so it may run on a shard.
+    Small,
+    /// It derives a key, or reads a file.
+    Local,
+    /// It asks an identity provider.
+    Remote,
+}
+
 /// The state of the broker when a token arrives.
-#[derive(Debug, Clone, Copy)]
+#[derive(Clone, Copy)]
 pub struct ServerContext<'a> {
     /// The credentials in the metadata.
     pub credentials: &'a ScramCredentials,
+    /// Looks up a delegation token by its id. The error is the reason why it cannot be used.
+    pub delegations: &'a dyn Fn(&str) -> Result<Delegation, &'static str>,
     /// The time.
     pub now_ms: TimestampMs,
+}
+
+impl<'a> ServerContext<'a> {
+    /// The state of a broker that accepts no delegation tokens.
+    #[must_use]
+    pub fn new(credentials: &'a ScramCredentials, now_ms: TimestampMs) -> Self {
+        let delegations = &|_: &str| Err("there are no delegation tokens");
+        Self { credentials, delegations, now_ms }
+    }
 }
 
 /// The answer to a token.

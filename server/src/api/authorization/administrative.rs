@@ -62,6 +62,8 @@ administrative! {
         let codes = [c.permission_type, c.operation, c.resource_type, c.resource_pattern_type];
         acl(codes, [&c.principal, &c.host, &c.resource_name].map(Some))
     });
+    CreateDelegationTokenRequest r => r.owner_principal_name.iter().map(|owner| format!("owner {}", quoted(owner)))
+        .chain(r.renewers.iter().map(|renewer| format!("renewer {}", quoted(&renewer.principal_name))));
     CreatePartitionsRequest r validate_only => r.topics.iter().map(|topic| quoted(&topic.name));
     CreateTopicsRequest r validate_only => r.topics.iter().map(|topic| quoted(&topic.name));
     DeleteAclsRequest r => r.filters.iter().map(|f| {
@@ -74,10 +76,12 @@ administrative! {
     DeleteTopicsRequest r => r.topic_names.iter().map(quoted)
         .chain(r.topics.iter().map(|topic| topic.name.as_ref().map_or_else(|| topic.topic_id.to_string(), quoted)));
     ElectLeadersRequest r => r.topic_partitions.iter().flatten().map(|topic| quoted(&topic.topic));
+    ExpireDelegationTokenRequest r => [format!("after {} ms", r.expiry_time_period_ms)].into_iter();
     IncrementalAlterConfigsRequest r validate_only =>
         r.resources.iter().map(|r| settings(r.resource_type, &r.resource_name, r.configs.iter().map(|c| &c.name)));
     OffsetDeleteRequest r => [quoted(&r.group_id)].into_iter();
     RemoveRaftVoterRequest r => [format!("{} with directory {}", r.voter_id, r.voter_directory_id)].into_iter();
+    RenewDelegationTokenRequest r => [format!("for {} ms", r.renew_period_ms)].into_iter();
     UnregisterBrokerRequest r => [r.broker_id.to_string()].into_iter();
     UnregisterControllerRequest r => [r.controller_id.to_string()].into_iter();
     UpdateFeaturesRequest r validate_only =>

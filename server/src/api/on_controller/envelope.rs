@@ -14,11 +14,7 @@ use crate::api::{ControllerContext, Outcome, Peer, Principal, RequestContext, Re
 use crate::cluster::forwarding::ForwardedClient;
 use crate::protocol::frame::SIZE_BYTES;
 use crate::protocol::messages::{EnvelopeRequest, EnvelopeResponse};
-use crate::protocol::{ApiKey, ErrorCode, HeaderError, RequestHeader};
-
-/// Kafka's brokers forward these too.
-const FORWARDED_BY_KAFKA: [ApiKey; 3] =
-    [ApiKey::CreateDelegationToken, ApiKey::RenewDelegationToken, ApiKey::ExpireDelegationToken];
+use crate::protocol::{ErrorCode, HeaderError, RequestHeader};
 
 pub(in crate::api) async fn handle(
     node: &Rc<ControllerContext>,
@@ -37,13 +33,13 @@ async fn process(
     envelope: EnvelopeRequest,
 ) -> Result<Bytes, ErrorCode> {
     let controller = controller_for_nodes(node, outer)?;
-    let ForwardedClient { user, address } = ForwardedClient::of(&envelope)?;
+    let ForwardedClient { user, address, is_delegated } = ForwardedClient::of(&envelope)?;
     let mut reader = Reader::new(envelope.request_data);
     let header = RequestHeader::get(&mut reader).map_err(|error| match error {
         HeaderError::UnknownVersion { .. } => ErrorCode::UnsupportedVersion,
         _ => ErrorCode::InvalidRequest,
     })?;
-    if !FORWARDED.contains(&header.api) && !FORWARDED_BY_KAFKA.contains(&header.api) {
+    if !FORWARDED.contains(&header.api) {
         return Err(ErrorCode::InvalidRequest);
     }
     // A standby may lack the ACLs that allow the request.
@@ -56,6 +52,7 @@ async fn process(
     let mut peer =
         Peer::new(address, Rc::clone(&outer.peer.listener), Some(Principal { name: user }));
     peer.is_forwarded = true;
+    peer.sasl.is_delegated.set(is_delegated);
     let context = RequestContext { header, peer: Rc::new(peer) };
     let response = start(Rc::clone(node), context, reader);
     match response.map_err(|_| ErrorCode::InvalidRequest)?.await {

@@ -2,6 +2,7 @@
 
 mod early_logins;
 mod interruption;
+mod steps;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -24,7 +25,7 @@ use crate::metrics::AuthenticationResult;
 use crate::protocol::ApiKey;
 use crate::sasl::Mechanism;
 use crate::sasl::scram::server::ScramVerifier;
-use crate::sasl::server::{Failure, ServerContext, ServerExchange, Step, Verifier};
+use crate::sasl::server::{Failure, ServerExchange, Step, Verifier};
 
 /// The SASL listeners of one shard.
 pub struct Authenticator {
@@ -48,6 +49,8 @@ fn new_verifier(users: &Users, cluster_id: &str) -> Rc<dyn Verifier> {
         Users::Plain(users) => Rc::new(users.clone()),
         Users::Scram(hash) => Rc::new(ScramVerifier::new(*hash, cluster_id)),
         Users::OAuthBearer(verifier) => Rc::new(verifier.clone()),
+        Users::Strimzi(verifier) => Rc::new(verifier.clone()),
+        Users::Kerberos(verifier) => Rc::new(verifier.clone()),
     }
 }
 
@@ -106,6 +109,8 @@ pub(super) struct SaslSession {
     expires: Cell<Option<Nanos>>,
     /// When the last re-authentication began.
     renewed: Cell<Option<Nanos>>,
+    /// Whether a login of this client has used a delegation token.
+    pub(super) is_delegated: Cell<bool>,
     /// The metadata that had the SCRAM credential, if they may have been outdated.
     early_image: RefCell<Option<Arc<MetadataImage>>>,
     /// The cause, in [`Stage::Failed`].
@@ -124,15 +129,16 @@ impl fmt::Debug for SaslSession {
     }
 }
 
-/// The mechanism of a login, when it expires, and when it was last renewed.
-pub(super) type SaslLogin = (Option<Mechanism>, Option<Nanos>, Option<Nanos>);
+/// The mechanism of a login, when it expires, when it was last renewed, and whether it is delegated.
+pub(super) type SaslLogin = (Option<Mechanism>, Option<Nanos>, Option<Nanos>, bool);
 
 impl From<SaslLogin> for SaslSession {
-    fn from((mechanism, expires, renewed): SaslLogin) -> Self {
+    fn from((mechanism, expires, renewed, is_delegated): SaslLogin) -> Self {
         Self {
             mechanism: mechanism.into(),
             expires: expires.into(),
             renewed: renewed.into(),
+            is_delegated: is_delegated.into(),
             ..Self::default()
         }
     }
@@ -141,7 +147,7 @@ impl From<SaslLogin> for SaslSession {
 impl SaslSession {
     /// All that matters between two exchanges.
     pub(super) const fn login(&self) -> SaslLogin {
-        (self.mechanism.get(), self.expires.get(), self.renewed.get())
+        (self.mechanism.get(), self.expires.get(), self.renewed.get(), self.is_delegated.get())
     }
 
     /// As in Kafka, only sessions that expire can be renewed, and not more often than once per second.
@@ -221,7 +227,7 @@ pub(super) async fn answer(
 ) -> Result<Answer, String> {
     let exchange = peer.sasl.exchange.take().expect("the stages of tokens have an exchange");
     let mechanism = exchange.mechanism;
-    let Failure { message, cause } = match step(node, peer, exchange, token) {
+    let Failure { message, cause } = match step(node, peer, exchange, token).await {
         Ok(answer) => return Ok(answer),
         Err(failure) => failure,
     };
@@ -234,7 +240,7 @@ pub(super) async fn answer(
     }))
 }
 
-fn step(
+async fn step(
     node: &NodeContext,
     peer: &Peer,
     mut exchange: Exchange,
@@ -250,8 +256,15 @@ fn step(
         && !node.metadata_owner.knows_current_users();
     let early_users = node.sasl.early_users.borrow().clone().filter(|_| is_early);
     let (env, image) = (node.client.env(), early_users.unwrap_or_else(|| node.image()));
-    let context = ServerContext { credentials: &image.access.credentials, now_ms: env.wall_ms() };
-    let (token, user, expires_ms) = match exchange.steps.step(token, &context)? {
+    let delegation = node.config.sasl.delegation.as_ref();
+    let key = match delegation.map(|it| it.key.clone()) {
+        Some(_) if is_early => Err("this controller has not caught up with its quorum"),
+        key => key.ok_or("delegation tokens need delegation.token.secret.key"),
+    };
+    let step;
+    (exchange.steps, step) =
+        steps::run(env, exchange.steps, token, Arc::clone(&image.access), key).await?;
+    let (token, user, expires_ms) = match step {
         Step::Done { token, user, expires_ms } => (token, user, expires_ms),
         Step::Challenge(token) => {
             peer.sasl.early_image.replace(is_early.then(|| Arc::clone(&image)));
@@ -271,14 +284,22 @@ fn step(
             )));
         }
     };
-    let used = node.sasl.mechanisms(peer).find(|(it, _)| it.mechanism == exchange.mechanism);
-    if let Some((MechanismConfig { users: Users::Plain(users), .. }, _)) = used
-        && let Some(forms) = users.name_forms(peer.principal().name.as_str())
-    {
+    let forms = |config: &MechanismConfig| match &config.users {
+        Users::Plain(users) => users.name_forms(peer.principal().name.as_str()),
+        _ => None,
+    };
+    let forms = if exchange.steps.is_delegated() {
+        peer.sasl.is_delegated.set(true);
+        // A token must not escape the denials for the other form of its owner's name.
+        node.config.sasl.listeners.values().flat_map(|it| &it.mechanisms).find_map(forms)
+    } else {
+        let used = node.sasl.mechanisms(peer).find(|(it, _)| it.mechanism == exchange.mechanism);
+        used.and_then(|(config, _)| forms(config))
+    };
+    if let Some(forms) = forms {
         peer.name_forms.get_or_init(|| forms);
     }
-    let left_ms =
-        expires_ms.map(|ms| u64::try_from(ms.saturating_sub(context.now_ms)).unwrap_or(0));
+    let left_ms = expires_ms.map(|ms| u64::try_from(ms.saturating_sub(env.wall_ms())).unwrap_or(0));
     let lifetime_ms = left_ms.into_iter().chain(exchange.lifetime_ms_max).min();
     peer.sasl.expires.set(lifetime_ms.map(|ms| env.now().plus_ms(ms)));
     peer.stage.set(Stage::Authenticated);

@@ -60,7 +60,7 @@ fn handshake(mechanism: &str) -> m::SaslHandshakeRequest {
 impl Wire {
     /// Returns when to authenticate again, or the error.
     async fn log_in(&mut self, login: &Login) -> Result<Option<u64>, String> {
-        let mut authentication = Authentication::new(login);
+        let mut authentication = Authentication::new(login, "");
         let response = self.call(&authentication.handshake_request()).await.ok_or("closed")?;
         let mut next = authentication.after_handshake(&response);
         loop {

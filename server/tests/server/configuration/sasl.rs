@@ -34,7 +34,10 @@ fn what_is_not_implemented_is_refused_only_where_sasl_is_used() {
         ("listener.name.in.sasl.enabled.mechanisms=plain", "unknown"),
         ("sasl.enabled.mechanisms=", "needs a mechanism"),
         ("sasl.enabled.mechanisms=PLAIN", "set listener.name.in.plain.sasl.jaas.config"),
-        ("delegation.token.secret.key=hunter2", "delegation tokens"),
+        (
+            "sasl.enabled.mechanisms=GSSAPI\nsasl.kerberos.principal.to.local.rules=RULE",
+            "rule RULE",
+        ),
         ("sasl.login.class=a.B", "Java classes"),
         ("listener.name.in.scram-sha-256.sasl.server.callback.handler.class=a.B", "Java classes"),
         // CVE-2023-25194
@@ -150,7 +153,6 @@ fn broker_logs_in_with_the_modules_of_the_listener_that_it_connects_to() {
         ("sasl.mechanism.controller.protocol=GSSAPI", "Kerberos"),
         ("sasl.enabled.mechanisms=SCRAM-SHA-512", "one of sasl.enabled.mechanisms"),
         (&format!("{jaas} password=hunter2;"), "username and password"),
-        (&format!("{jaas} username=a password=hunter2 tokenauth=true;"), "delegation tokens"),
         ("millrace.initial.scram.credentials=SCRAM-SHA-256=[name=a,password=b]", "controllers"),
     ] {
         assert_refused(&format!("{text}{setting}"), cause);
@@ -174,11 +176,11 @@ fn jaas_file_is_named_in_kafka_opts() {
         (output.status.success(), text)
     };
     let users = format!("{{ {PLAIN_MODULE} user_a=\"hunter2\"; }};");
-    let kerberos = "KafkaServer { com.sun.security.auth.module.Krb5LoginModule required; };";
+    let ldap = "KafkaServer { com.sun.security.auth.module.LdapLoginModule required; };";
     assert!(check(&format!("KafkaServer {users}"), "SASL_PLAINTEXT").0);
-    assert!(check(&format!("{kerberos} in.KafkaServer {users}"), "SASL_PLAINTEXT").0);
+    assert!(check(&format!("{ldap} in.KafkaServer {users}"), "SASL_PLAINTEXT").0);
     for (text, cause) in [
-        (kerberos, "Krb5LoginModule is not supported"),
+        (ldap, "LdapLoginModule is not supported"),
         (&format!("KafkaClient {users}"), "has no users"),
         ("\nKafkaServer hunter2", "line 2"),
     ] {
@@ -201,6 +203,7 @@ fn dynamic_settings_of_sasl_are_refused_unless_they_change_nothing() {
     assert_eq!(refusal(&text, "sasl.enabled.mechanisms", "SCRAM-SHA-256"), None);
     assert_eq!(refusal("", jaas, "hunter2"), None);
     assert_eq!(refusal(&text, "sasl.kerberos.min.time.before.relogin", "1"), None);
+    assert_eq!(refusal(&text, "sasl.kerberos.service.name", "other"), None);
     assert!(refusal(&text, "principal.builder.class", "a.B").is_some());
 }
 

@@ -1,4 +1,4 @@
-//! The rows of the table in `effects.rs` for the settings of OAUTHBEARER.
+//! The rows of the table in `effects.rs` for the settings of OAUTHBEARER, Kerberos, delegation tokens and topic policies.
 
 const OAUTH: &str = "server/tests/server/connections/oauth.rs";
 
@@ -47,5 +47,30 @@ pub const TOKENS: &[(&[&str], &[Test])] = &[
             "sasl.oauthbearer.token.endpoint.url",
         ],
         &[(OAUTH, "settings_shape_the_requests_for_tokens")],
+    ),
+    (&["principal.builder.class"], &[("tools/interop/checks/strimzi_oauth.py", "same_logins")]),
+    (
+        &["sasl.kerberos.principal.to.local.rules"],
+        &[("tools/interop/checks/kerberos.py", "clients")],
+    ),
+    (&["sasl.kerberos.service.name"], &[("tools/interop/checks/kerberos.py", "nodes")]),
+    (
+        &[
+            "delegation.token.expiry.check.interval.ms",
+            "delegation.token.expiry.time.ms",
+            "delegation.token.max.lifetime.ms",
+            "delegation.token.secret.key",
+        ],
+        &[("tools/interop/checks/delegation_tokens.py", "life_of_tokens")],
+    ),
+    (
+        &[
+            "millrace.topic.policy.exempt.pattern",
+            "millrace.topic.policy.name.pattern",
+            "millrace.topic.policy.partitions",
+            "millrace.topic.policy.replicas",
+            "millrace.topic.policy.settings",
+        ],
+        &[("tools/interop/checks/topic_policies.py", "policy")],
     ),
 ];

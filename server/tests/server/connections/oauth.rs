@@ -62,7 +62,8 @@ fn message(token: &str) -> String {
 
 /// Returns the user, or the cause for the log.
 fn exchange(verifier: &TokenVerifier, message: &str) -> Result<String, String> {
-    let context = ServerContext { credentials: &ScramCredentials::default(), now_ms: NOW * 1000 };
+    let credentials = ScramCredentials::default();
+    let context = ServerContext::new(&credentials, NOW * 1000);
     let mut exchange = verifier.start();
     match exchange.step(message.as_bytes(), &context).map_err(|failure| failure.cause)? {
         Step::Done { user, .. } => Ok(user),
@@ -290,7 +291,7 @@ fn a_client_gets_its_token_with_its_credentials() {
     let of_file = login(&format!("file:{}", write_file("oauth-token-file", &format!("{token}\n"))));
     let of_endpoint = login(&format!("http://{address}/token")).unwrap();
     for login in [&of_endpoint, &of_endpoint, &of_file.unwrap()] {
-        let mut exchange = login.start();
+        let mut exchange = login.start("");
         assert_eq!(exchange.step(b""), Ok(Some(message(&token).into_bytes())));
         assert_eq!(exchange.step(INVALID_TOKEN.as_bytes()), Ok(Some(vec![1])));
         assert!(exchange.step(b"").is_err());
@@ -351,10 +352,10 @@ fn settings_shape_the_requests_for_tokens() {
     }
     let settings = [("sasl.oauthbearer.scope", "s"), ("sasl.login.refresh.window.factor", "0.5")];
     let login = login_at(address, &settings).unwrap();
-    login.start().step(b"").unwrap();
+    login.start("").step(b"").unwrap();
     // By default, the token would be used for at least 2.4 s.
     std::thread::sleep(Duration::from_millis(2100));
-    login.start().step(b"").unwrap();
+    login.start("").step(b"").unwrap();
     requests.recv().unwrap();
     let request = requests.recv_timeout(Duration::from_secs(30)).expect("a renewal");
     assert!(request.contains("Basic YTpi\r\n") && request.ends_with("&scope=s"), "{request}");
@@ -370,5 +371,5 @@ fn settings_shape_the_requests_for_tokens() {
         stream.write_all(response.as_bytes())
     };
     std::thread::Builder::new().spawn(respond).unwrap();
-    assert!(login.start().step(b"").is_err());
+    assert!(login.start("").step(b"").is_err());
 }

@@ -85,7 +85,7 @@ fn secrets_appear_in_no_output() {
     for definition in definitions::all().filter(|definition| definition.is_sensitive()) {
         let name = definition.name;
         settings.push(format!("listener.name.unused.{name}={MARK}"));
-        if name != "delegation.token.secret.key" && !name.ends_with(".password") {
+        if !name.ends_with(".password") {
             settings.push(format!("{name}={MARK}"));
         }
     }

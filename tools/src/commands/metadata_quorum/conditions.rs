@@ -12,9 +12,13 @@ use millrace_formats::types::NodeId;
 use millrace_metadata::MetadataImage;
 use millrace_metadata::features::KRAFT_VERSION;
 use millrace_offline::hand_over::Product;
-use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::begin_quorum_epoch::{
+    BeginQuorumEpochRequest, BeginQuorumEpochRequestLeaderEndpoint,
+    BeginQuorumEpochRequestPartition, BeginQuorumEpochRequestTopic,
+};
 use millrace_protocol::messages::vote::{VoteRequestPartition, VoteRequestTopic};
 use millrace_protocol::messages::{ApiVersionsRequest, DescribeAclsRequest, VoteRequest};
+use millrace_protocol::{ApiKey, ErrorCode};
 
 use super::requests;
 use crate::commands::storage::release::{DYNAMIC_QUORUM_LEVEL, name_of};
@@ -78,7 +82,7 @@ impl Conditions<'_> {
         if self.image.features.kraft_version() == 0 {
             let validate = |client: &mut _| requests::raise_kraft_version(client, true);
             let refusal = cluster.with_broker(&self.quorum.address, validate).err();
-            let remedy = "a static quorum needs controllers of Kafka 4.1 or later";
+            let remedy = "a static quorum needs controllers of Kafka 4.1 or later; replace older ones in place, as docs/operate/migration.md describes";
             found.problems.extend(refusal.map(|error| format!("{error} ({remedy})")));
         }
         found
@@ -134,30 +138,76 @@ impl Conditions<'_> {
         Ok(Probe { product, nodes, kafka_id, features: features.collect(), ignores_acls })
     }
 
-    /// Kafka's controllers cannot register while millrace leads, and never name their id. But they reject a pre-vote that is meant for
+    /// Kafka's controllers cannot register while millrace leads, and never name their id. But they reject a request that is meant for
     /// another replica.
     fn identify_kafka(&self, client: &mut BlockingClient) -> Result<Option<NodeId>, RequestError> {
         let log = &self.quorum.log;
+        let versions = client.api_versions()?.get(&ApiKey::Vote.code());
+        let has_pre_votes = versions.is_some_and(|(_, max)| *max >= VOTE_VERSION);
+        let accepts = if has_pre_votes { Self::accepts_pre_vote } else { Self::accepts_leader };
         for replica in log.current_voters.iter().chain(&log.observers) {
-            let partitions = vec![VoteRequestPartition {
-                replica_epoch: log.leader_epoch,
-                replica_id: log.leader_id,
-                voter_directory_id: replica.replica_directory_id,
-                pre_vote: true,
-                ..Default::default()
-            }];
-            let request = VoteRequest {
-                cluster_id: Some(self.quorum.cluster.id.as_str().into()),
-                voter_id: replica.replica_id,
-                topics: vec![VoteRequestTopic { topic_name: METADATA_TOPIC.into(), partitions }],
-            };
-            let response = client.send_and_receive(VOTE_VERSION, &request)?;
-            check_error_code("asking for its node id", response.error_code, None)?;
-            if response.topics.iter().flat_map(|it| &it.partitions).any(|it| it.error_code == 0) {
+            if accepts(
+                self,
+                client,
+                VoterKey { id: replica.replica_id, directory_id: replica.replica_directory_id },
+            )? {
                 return Ok(Some(replica.replica_id));
             }
         }
         Ok(None)
+    }
+
+    fn accepts_pre_vote(
+        &self,
+        client: &mut BlockingClient,
+        key: VoterKey,
+    ) -> Result<bool, RequestError> {
+        let partitions = vec![VoteRequestPartition {
+            replica_epoch: self.quorum.log.leader_epoch,
+            replica_id: self.quorum.log.leader_id,
+            voter_directory_id: key.directory_id,
+            pre_vote: true,
+            ..Default::default()
+        }];
+        let request = VoteRequest {
+            cluster_id: Some(self.quorum.cluster.id.as_str().into()),
+            voter_id: key.id,
+            topics: vec![VoteRequestTopic { topic_name: METADATA_TOPIC.into(), partitions }],
+        };
+        let response = client.send_and_receive(VOTE_VERSION, &request)?;
+        check_error_code("asking for its node id", response.error_code, None)?;
+        Ok(response.topics.iter().flat_map(|it| &it.partitions).any(|it| it.error_code == 0))
+    }
+
+    /// Kafka 3.9 has no pre-votes, so this tells it who leads the current epoch, which it knows already.
+    fn accepts_leader(
+        &self,
+        client: &mut BlockingClient,
+        key: VoterKey,
+    ) -> Result<bool, RequestError> {
+        let partitions = vec![BeginQuorumEpochRequestPartition {
+            leader_id: self.quorum.log.leader_id,
+            leader_epoch: self.quorum.log.leader_epoch,
+            voter_directory_id: key.directory_id,
+            ..Default::default()
+        }];
+        let endpoints = self.quorum.endpoints.get(&self.quorum.log.leader_id).into_iter().flatten();
+        let endpoints = endpoints.map(|it| BeginQuorumEpochRequestLeaderEndpoint {
+            name: it.name.as_str().into(),
+            host: it.host.as_str().into(),
+            port: it.port,
+        });
+        let response = client.request(&BeginQuorumEpochRequest {
+            cluster_id: Some(self.quorum.cluster.id.as_str().into()),
+            voter_id: key.id,
+            topics: vec![BeginQuorumEpochRequestTopic {
+                topic_name: METADATA_TOPIC.into(),
+                partitions,
+            }],
+            leader_endpoints: endpoints.collect(),
+        })?;
+        check_error_code("asking for its node id", response.error_code, None)?;
+        Ok(response.topics.iter().flat_map(|it| &it.partitions).any(|it| it.error_code == 0))
     }
 
     /// The error continues a sentence that begins with the address.
@@ -279,16 +329,6 @@ impl Conditions<'_> {
                     broker.id
                 ));
             }
-        }
-        if self.goal == Product::Kafka {
-            return;
-        }
-        if !image.access.tokens.is_empty() {
-            problems.push(format!(
-                "the cluster has delegation tokens ({}), which millrace neither renews nor expires: expire them with \
-                 kafka-delegation-tokens",
-                image.access.tokens.len()
-            ));
         }
     }
 }

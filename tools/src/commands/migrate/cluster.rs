@@ -11,7 +11,7 @@ use millrace_formats::types::NodeId;
 use millrace_metadata::MetadataImage;
 use millrace_metadata::bootstrap::unsupported_features;
 use millrace_metadata::configs::ResourceKind;
-use millrace_metadata::features::METADATA_VERSION;
+use millrace_metadata::features::{LEVEL_KAFKA_3_9, METADATA_VERSION};
 use millrace_metadata::group_config::STREAMS_ASSIGNOR;
 use millrace_metadata::image_builder::ImageBuilder;
 use millrace_metadata::record::{FeatureLevel, MetadataRecord};
@@ -28,8 +28,6 @@ const FEATURES: &str = "features";
 const GROUPS: &str = "groups";
 const ACLS: &str = "acls";
 const CLIENTS: &str = "clients";
-/// 4.0-IV0, which only controllers of Kafka 4.0 or newer have.
-const KAFKA_4_LEVEL: i16 = 22;
 /// Matches any value in a filter of ACLs.
 const ANY: i8 = 1;
 
@@ -58,15 +56,21 @@ pub(super) fn check(survey: &mut Survey<'_>, report: &mut Report) -> Facts {
             nodes.extend(
                 quorum.iter().flat_map(|it| &it.log.current_voters).map(|it| it.replica_id),
             );
-            predates_kafka_4 = image.features.metadata_version() < KAFKA_4_LEVEL;
-            if nodes.len() > 1 && predates_kafka_4 {
+            predates_kafka_4 = image.features.metadata_version() <= LEVEL_KAFKA_3_9;
+            if nodes.len() > 1 && image.features.metadata_version() < LEVEL_KAFKA_3_9 {
                 report
                     .add(
                         Severity::NotChecked,
                         CLUSTER,
-                        "the controllers need Kafka 4.0 or newer, and metadata.version is older",
+                        "the controllers need Kafka 3.9 or newer, and metadata.version is older",
                     )
                     .remedy("upgrade them first (docs/operate/migration.md#a-cluster)");
+            }
+            if nodes.len() > 1 && predates_kafka_4 {
+                let message = "brokers do not reveal whether the controllers have completed a migration from ZooKeeper";
+                report
+                    .add(Severity::NotChecked, CLUSTER, message)
+                    .remedy("pass the files of the controllers with --config");
             }
             check_groups(survey, report);
         }
@@ -81,8 +85,12 @@ pub(super) fn check(survey: &mut Survey<'_>, report: &mut Report) -> Facts {
 fn check_features(levels: Vec<FeatureLevel>, report: &mut Report) -> Option<MetadataImage> {
     if levels.iter().all(|it| it.name != METADATA_VERSION) {
         report
-            .add(Severity::Refused, CLUSTER, "the cluster has no metadata.version: it uses ZooKeeper, or Kafka before 3.3")
-            .remedy("move it to KRaft with Kafka 3.9, and upgrade its controllers to 4.0 (docs/operate/migration.md#a-cluster)");
+            .add(
+                Severity::Refused,
+                CLUSTER,
+                "the cluster has no metadata.version: it uses ZooKeeper, or Kafka before 3.3",
+            )
+            .remedy("move it to KRaft with Kafka 3.9 (docs/operate/migration.md#a-cluster)");
         return None;
     }
     let mut builder = ImageBuilder::new(&MetadataImage::default());

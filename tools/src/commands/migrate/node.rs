@@ -68,7 +68,8 @@ pub(super) fn placeholder(name: &str) -> String {
     let is_of = |it: &Mechanism| name.ends_with(&jaas_key(*it));
     Mechanism::ALL.into_iter().find(is_of).map_or("hidden".into(), |it| {
         format!(
-            "{} required username=a password=a user_a=a clientId=a clientSecret=a;",
+            "{} required username=a password=a user_a=a clientId=a clientSecret=a useKeyTab=true principal=a \
+             oauth.jwks.endpoint.uri=\"http://hidden.invalid\" oauth.check.issuer=false oauth.access.token.location=a;",
             it.login_module()
         )
     })
@@ -163,6 +164,10 @@ impl NodeSettings {
                 .item(format!("{label}: {name}"))
                 .remedy("pass their files with --config");
         }
+        let migrates = self.value("zookeeper.metadata.migration.enable");
+        if facts.predates_kafka_4 && migrates.is_some_and(|it| it.eq_ignore_ascii_case("true")) {
+            report.add(Severity::Refused, SETTINGS, Refusal::ZooKeeperMigration).item(label);
+        }
         let has_scram = |(name, value): (&String, &String)| {
             name.ends_with("sasl.enabled.mechanisms") && value.contains("SCRAM")
         };
@@ -185,6 +190,7 @@ impl NodeSettings {
             return;
         };
         self.check_stores(&config, report);
+        self.check_keytabs(&config, report);
         self.check_tiering(&config, facts, report);
         self.check_layout(&config, facts, report);
         if let Some(described) = described {
@@ -272,6 +278,20 @@ impl NodeSettings {
             self.placeholders.insert(key.clone(), revealed.unwrap_or_else(|| placeholder(key)));
             let remedy = "run this command on the node, in its environment";
             report.add(Severity::NotChecked, SETTINGS, problem).item(&self.label).remedy(remedy);
+        }
+    }
+
+    fn check_keytabs(&self, config: &BrokerConfig, report: &mut Report) {
+        let is_known = self.placeholders.keys().all(|key| !key.ends_with(JAAS_CONFIG));
+        for (listener, verifier) in
+            config.sasl.ticket_verifiers().filter(|_| is_known && self.text.is_some())
+        {
+            if let Err(cause) = verifier.open() {
+                report
+                    .add(Severity::NotChecked, SETTINGS, format!("Kerberos does not work here: {cause}"))
+                    .item(format!("{}: listener {listener}", self.label))
+                    .remedy("run this command on the node and as its user; if it fails there too, millrace would not start");
+            }
         }
     }
 

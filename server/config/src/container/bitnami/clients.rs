@@ -74,9 +74,7 @@ impl Bitnami {
         let mechanism =
             strongest.map(|it| self.get(MECHANISM).and_then(Mechanism::parse).unwrap_or(it));
         let user = sasl::client_users(self).and_then(|users| users.first().copied());
-        if let Some(mechanism) =
-            mechanism.filter(|it| *it != Mechanism::OAuthBearer && user.is_some())
-        {
+        if let Some(mechanism) = mechanism.filter(|it| it.has_password() && user.is_some()) {
             settings.push(("sasl.mechanism", mechanism.name().to_owned()));
             settings.push(("sasl.jaas.config", sasl::jaas_text(mechanism, user, &[])));
         }

@@ -171,7 +171,7 @@ impl Users<'_> {
             enabled.inspect(|list| variables.imply(CONTROLLER_MECHANISM, &own_key, *list));
         }
         let enabled = mechanisms(enabled.unwrap_or(self.enabled));
-        let enabled: Vec<_> = enabled.filter(|it| *it != Mechanism::OAuthBearer).collect();
+        let enabled: Vec<_> = enabled.filter(|it| it.has_password()).collect();
         if self.bitnami.jaas_file.is_some() || enabled.is_empty() {
             return Ok(());
         }

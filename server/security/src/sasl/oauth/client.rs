@@ -5,14 +5,16 @@ use std::sync::{Arc, PoisonError, mpsc};
 use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use millrace_formats::types::TimestampMs;
 use serde_json::Value;
 
-use super::endpoint::{Endpoint, TIMEOUT_MS};
+use super::endpoint::{Authorization, Endpoint, TIMEOUT_MS};
+use super::strimzi::options::{LOGIN_HANDLER, Options};
 use super::token::{decode, time_ms};
-use super::{Lookup, SEPARATOR, check_class, is_field, is_token, module, setting};
+use super::{
+    Lookup, SEPARATOR, basic_authorization, check_class, form_encoded, is_field, is_token, module,
+    setting,
+};
 use crate::sasl::Secret;
 use crate::sasl::client::{ClientExchange, LoginError};
 use crate::sasl::jaas::LoginModule;
@@ -61,7 +63,7 @@ const ASSERTIONS: [&str; 2] =
 struct Request {
     endpoint: Endpoint,
     /// The `Authorization` header and the body, unless the token is in a file.
-    form: Option<(Secret, String)>,
+    form: Option<(Authorization, String)>,
     timeout_ms: u64,
     /// The part of its life after which a token is replaced.
     window: f64,
@@ -99,17 +101,8 @@ fn number<T: FromStr>(get: Lookup<'_>, key: &str) -> Result<Option<T>, String> {
     parsed.map_err(|_| format!("{key} must be a number that is not negative"))
 }
 
-fn form_encoded(text: &str) -> String {
-    let encode = |byte: u8| match byte {
-        b' ' => "+".to_owned(),
-        _ if byte.is_ascii_alphanumeric() || b"-_.*".contains(&byte) => char::from(byte).into(),
-        _ => format!("%{byte:02X}"),
-    };
-    text.bytes().map(encode).collect()
-}
-
 /// As in Kafka, a setting takes precedence over the option of the JAAS module.
-fn form(get: Lookup<'_>, module: Option<&LoginModule>) -> Result<(Secret, String), String> {
+fn form(get: Lookup<'_>, module: Option<&LoginModule>) -> Result<(Authorization, String), String> {
     let encodes = setting(get, "sasl.oauthbearer.header.urlencode")
         .is_some_and(|text| text.eq_ignore_ascii_case("true"));
     let option = |name: &str| module?.option(name).map(str::to_owned);
@@ -120,20 +113,17 @@ fn form(get: Lookup<'_>, module: Option<&LoginModule>) -> Result<(Secret, String
     let credentials = value(CLIENT_ID, "clientId").zip(value(CLIENT_SECRET, "clientSecret"));
     let (id, secret) = credentials.ok_or(format!("{URL} needs {CLIENT_ID} and {CLIENT_SECRET}"))?;
     let scope = value("sasl.oauthbearer.scope", "scope").map(|scope| format!("&scope={scope}"));
-    let authorization = format!("Basic {}", STANDARD.encode(format!("{id}:{secret}")));
-    Ok((
-        authorization.into(),
-        format!("grant_type=client_credentials{}", scope.unwrap_or_default()),
-    ))
+    let body = format!("grant_type=client_credentials{}", scope.unwrap_or_default());
+    Ok((Authorization::Fixed(basic_authorization(&id, &secret)), body))
 }
 
-fn extensions(module: Option<&LoginModule>) -> Result<String, String> {
+fn extensions(module: Option<&LoginModule>, prefix: &str) -> Result<String, String> {
     let options = module.into_iter().flat_map(|module| &module.options);
     options
-        .filter_map(|(name, value)| Some((name.strip_prefix("extension_")?, value.expose())))
+        .filter_map(|(name, value)| Some((name.strip_prefix(prefix)?, value.expose())))
         .map(|(key, value)| match is_field(key, value) && key != "auth" {
             true => Ok(format!("{key}={value}{SEPARATOR}")),
-            false => Err(format!("the JAAS option extension_{key} is not a valid extension")),
+            false => Err(format!("the JAAS option {prefix}{key} is not a valid extension")),
         })
         .collect()
 }
@@ -141,25 +131,17 @@ fn extensions(module: Option<&LoginModule>) -> Result<String, String> {
 impl TokenLogin {
     /// Reads the settings, without I/O.
     pub(in crate::sasl) fn new(modules: &[LoginModule], get: Lookup<'_>) -> Result<Self, String> {
-        CLASSES.iter().try_for_each(|(key, known)| check_class(get, key, known))?;
-        if let Some(key) = ASSERTIONS.iter().find(|key| setting(get, key).is_some()) {
-            return Err(format!("{key} is not supported: use {CLIENT_ID} and {CLIENT_SECRET}"));
-        }
-        let missing =
-            || format!("OAUTHBEARER needs {URL}, because millrace makes no unsecured tokens");
-        let (url, module) = (setting(get, URL).ok_or_else(missing)?, module(modules));
-        let endpoint = Endpoint::new(&url, module).map_err(|cause| format!("{URL}: {cause}"))?;
-        let form = matches!(endpoint, Endpoint::Http(..)).then(|| form(get, module)).transpose()?;
-        let limit =
-            |key| Ok::<_, String>(number::<u32>(get, key)?.map_or(TIMEOUT_MS / 2, u64::from));
-        let timeout_ms =
-            limit("sasl.login.connect.timeout.ms")? + limit("sasl.login.read.timeout.ms")?;
+        let is_strimzi = setting(get, CLASSES[0].0).as_deref() == Some(LOGIN_HANDLER);
+        let mut classes = CLASSES.iter().skip(usize::from(is_strimzi));
+        classes.try_for_each(|(key, known)| check_class(get, key, known))?;
         let window = number(get, "sasl.login.refresh.window.factor")?.unwrap_or(0.8);
         if !(0.5..=1.0).contains(&window) {
             return Err("sasl.login.refresh.window.factor must be from 0.5 to 1".to_owned());
         }
-        let extensions = extensions(module)?.into();
-        let request = Request { endpoint, form, timeout_ms, window, extensions };
+        let request = match is_strimzi {
+            true => Request::of_strimzi(module(modules), window)?,
+            false => Request::of_kafka(module(modules), get, window)?,
+        };
         Ok(Self(Arc::new((request, Cache::default()))))
     }
 
@@ -230,9 +212,38 @@ impl TokenLogin {
 }
 
 impl Request {
+    fn of_kafka(
+        module: Option<&LoginModule>,
+        get: Lookup<'_>,
+        window: f64,
+    ) -> Result<Self, String> {
+        if let Some(key) = ASSERTIONS.iter().find(|key| setting(get, key).is_some()) {
+            return Err(format!("{key} is not supported: use {CLIENT_ID} and {CLIENT_SECRET}"));
+        }
+        let missing =
+            || format!("OAUTHBEARER needs {URL}, because millrace makes no unsecured tokens");
+        let url = setting(get, URL).ok_or_else(missing)?;
+        let endpoint = Endpoint::new(&url, module).map_err(|cause| format!("{URL}: {cause}"))?;
+        let form = matches!(endpoint, Endpoint::Http(..)).then(|| form(get, module)).transpose()?;
+        let limit =
+            |key| Ok::<_, String>(number::<u32>(get, key)?.map_or(TIMEOUT_MS / 2, u64::from));
+        let timeout_ms =
+            limit("sasl.login.connect.timeout.ms")? + limit("sasl.login.read.timeout.ms")?;
+        let extensions = extensions(module, "extension_")?.into();
+        Ok(Self { endpoint, form, timeout_ms, window, extensions })
+    }
+
+    fn of_strimzi(module: Option<&LoginModule>, window: f64) -> Result<Self, String> {
+        let options = Options::new(module)?;
+        let (endpoint, form) = options.token_source()?;
+        let extensions = extensions(module, "oauth.sasl.extension.")?.into();
+        Ok(Self { endpoint, form, timeout_ms: options.timeout_ms()?, window, extensions })
+    }
+
     fn fetch(&self) -> Result<Secret, String> {
-        let form = self.form.as_ref().map(|(header, body)| (header.expose(), body.as_str()));
-        let document = self.endpoint.fetch(form, self.timeout_ms)?;
+        let (header, form) =
+            self.form.as_ref().map(|(header, body)| (header, body.as_str())).unzip();
+        let document = self.endpoint.fetch(header, form, self.timeout_ms)?;
         let response: Value = serde_json::from_slice(&document).unwrap_or_default();
         let token = match form {
             Some(_) => response["access_token"].as_str().or(response["id_token"].as_str()),

@@ -4,19 +4,21 @@
 
 use std::fs::File;
 use std::io::{Read, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
-use ureq::Agent;
 use ureq::http::{Response, Uri};
 use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{
     Buffers, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout, TcpConnector,
     Transport, TransportAdapter,
 };
+use ureq::{Agent, RequestBuilder};
 
+use super::Lookup;
+use crate::sasl::Secret;
 use crate::sasl::jaas::LoginModule;
 use crate::tls::{self, TlsSettings};
 
@@ -35,12 +37,41 @@ pub enum Endpoint {
     Http(Uri, Option<Box<TlsSettings>>),
 }
 
+/// The `Authorization` header of requests.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Authorization {
+    Fixed(Secret),
+    /// A bearer token that another program replaces.
+    TokenFile(PathBuf),
+}
+
+impl Authorization {
+    fn header(&self) -> Result<String, String> {
+        match self {
+            Self::Fixed(header) => Ok(header.expose().to_owned()),
+            Self::TokenFile(path) => {
+                Ok(format!("Bearer {}", String::from_utf8_lossy(&read_file(path)?).trim()))
+            }
+        }
+    }
+}
+
+fn read_file(path: &Path) -> Result<Vec<u8>, String> {
+    let file = File::open(path).map_err(|error| error.to_string());
+    file.and_then(read_bounded).map_err(|cause| format!("{}: {cause}", path.display()))
+}
+
 impl Endpoint {
     /// Parses a URL. As in Kafka, the `ssl.*` settings of `https:` are options of the JAAS module.
     ///
     /// # Errors
     /// The cause, which does not quote the URL.
     pub fn new(url: &str, module: Option<&LoginModule>) -> Result<Self, String> {
+        Self::with_tls(url, &|name| module?.option(name).map(str::to_owned))
+    }
+
+    /// The same with `ssl.*` settings from elsewhere.
+    pub(super) fn with_tls(url: &str, option: Lookup<'_>) -> Result<Self, String> {
         let (scheme, rest) = url.split_once(':').unwrap_or_default();
         let scheme = scheme.to_ascii_lowercase();
         if scheme == "file" {
@@ -53,32 +84,28 @@ impl Endpoint {
         if uri.authority().is_some_and(|authority| authority.as_str().contains('@')) {
             return Err("it must not contain a user or a password".to_owned());
         }
-        let option = |name: &str| module?.option(name).map(str::to_owned);
         let settings = (scheme == "https").then(|| {
-            tls::JavaOptions::detect().check(&option, true)?;
-            TlsSettings::read(&option).map(Box::new)
+            tls::JavaOptions::detect().check(option, true)?;
+            TlsSettings::read(option).map(Box::new)
         });
         Ok(Self::Http(uri, settings.transpose().map_err(|error| format!("JAAS option {error}"))?))
     }
 
-    /// Reads the document. With an `Authorization` header and a form, the request is a POST.
+    /// Reads the document. With a form, the request is a POST.
     pub(super) fn fetch(
         &self,
-        form: Option<(&str, &str)>,
+        authorization: Option<&Authorization>,
+        form: Option<&str>,
         timeout_ms: u64,
     ) -> Result<Vec<u8>, String> {
         match self {
-            Self::File(path) => File::open(path)
-                .map_err(|error| error.to_string())
-                .and_then(read_bounded)
-                .map_err(|cause| format!("{}: {cause}", path.display())),
+            Self::File(path) => read_file(path),
             Self::Http(uri, settings) => {
                 let response = agent(settings.as_deref(), timeout_ms).and_then(|agent| {
+                    let header = authorization.map(Authorization::header).transpose()?;
                     let response = match form {
-                        None => agent.get(uri).call(),
-                        Some((authorization, body)) => agent
-                            .post(uri)
-                            .header("Authorization", authorization)
+                        None => authorized(agent.get(uri), header).call(),
+                        Some(body) => authorized(agent.post(uri), header)
                             .header("Accept", "application/json")
                             .content_type("application/x-www-form-urlencoded")
                             .send(body),
@@ -91,6 +118,10 @@ impl Endpoint {
             }
         }
     }
+}
+
+fn authorized<T>(request: RequestBuilder<T>, header: Option<String>) -> RequestBuilder<T> {
+    header.into_iter().fold(request, |request, value| request.header("Authorization", value))
 }
 
 fn body(response: Response<ureq::Body>) -> Result<Vec<u8>, String> {

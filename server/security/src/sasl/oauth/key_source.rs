@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, PoisonError};
 
-use super::endpoint::{Endpoint, TIMEOUT_MS};
+use super::endpoint::{Authorization, Endpoint, TIMEOUT_MS};
 use super::keys::KeySet;
 use super::token::{Fields, Rejection, signed_claims};
 
@@ -24,6 +24,18 @@ pub struct KeySettings {
     pub backoff_ms_max: u64,
 }
 
+/// What Strimzi's validator does differently. The default is Kafka's behaviour.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct KeyRules {
+    pub(super) authorization: Option<Authorization>,
+    /// Whether only keys with `"use": "sig"` count.
+    pub(super) needs_use: bool,
+    /// How long keys stay valid without a successful request.
+    pub(super) age_ms_max: Option<u64>,
+    /// Replaces [`UNKNOWN_KEY_INTERVAL_MS`].
+    pub(super) unknown_key_interval_ms: Option<u64>,
+}
+
 #[derive(Debug, Default)]
 struct State {
     keys: Option<Arc<KeySet>>,
@@ -31,6 +43,7 @@ struct State {
     failures: u32,
     cause: String,
     has_missed_key: bool,
+    age_ms: u64,
 }
 
 #[expect(clippy::disallowed_types, reason = "held to copy a pointer, once per authentication")]
@@ -40,12 +53,13 @@ type SharedState = std::sync::Mutex<State>;
 #[derive(Debug)]
 pub struct KeySource {
     settings: KeySettings,
+    rules: KeyRules,
     state: SharedState,
 }
 
 impl PartialEq for KeySource {
     fn eq(&self, other: &Self) -> bool {
-        self.settings == other.settings
+        (&self.settings, &self.rules) == (&other.settings, &other.rules)
     }
 }
 
@@ -53,7 +67,19 @@ impl KeySource {
     /// Prepares the source, without I/O.
     #[must_use]
     pub fn new(settings: KeySettings) -> Self {
-        Self { settings, state: SharedState::default() }
+        Self::with_rules(settings, KeyRules::default())
+    }
+
+    pub(super) fn with_rules(settings: KeySettings, rules: KeyRules) -> Self {
+        Self { settings, rules, state: SharedState::default() }
+    }
+
+    /// Lets time pass, and drops keys that are too old.
+    pub fn age(&self, ms: u64) {
+        self.with_state(|state| {
+            state.age_ms = state.age_ms.saturating_add(ms);
+            state.keys.take_if(|_| self.rules.age_ms_max.is_some_and(|max| state.age_ms > max));
+        });
     }
 
     fn with_state<T>(&self, access: impl FnOnce(&mut State) -> T) -> T {
@@ -78,7 +104,8 @@ impl KeySource {
 
     /// Fetches the keys, which blocks. After a failure, the old ones stay, as in Kafka.
     pub fn refresh(&self) {
-        let document = self.settings.endpoint.fetch(None, TIMEOUT_MS);
+        let document =
+            self.settings.endpoint.fetch(self.rules.authorization.as_ref(), None, TIMEOUT_MS);
         match document.and_then(|document| KeySet::parse(&document)) {
             Ok(keys) => self.replace(keys),
             Err(cause) => {
@@ -94,7 +121,10 @@ impl KeySource {
     }
 
     /// Uses these keys from now on. An empty set revokes all.
-    pub fn replace(&self, keys: KeySet) {
+    pub fn replace(&self, mut keys: KeySet) {
+        if self.rules.needs_use {
+            keys.drop_keys_without_use();
+        }
         let is_empty = keys.is_empty();
         let new = State { keys: Some(Arc::new(keys)), ..State::default() };
         let old = self.with_state(|state| std::mem::replace(state, new));
@@ -115,7 +145,9 @@ impl KeySource {
         match self.with_state(|state| (state.failures, state.has_missed_key)) {
             _ if self.is_file() => INTERVAL_MS_MIN,
             (0, false) => regular,
-            (0, true) => regular.min(UNKNOWN_KEY_INTERVAL_MS),
+            (0, true) => {
+                regular.min(self.rules.unknown_key_interval_ms.unwrap_or(UNKNOWN_KEY_INTERVAL_MS))
+            }
             (count, _) => {
                 backoff_ms.saturating_mul(2_u64.saturating_pow(count - 1)).min(backoff_ms_max)
             }

@@ -54,6 +54,8 @@ struct Key {
     id: Option<String>,
     algorithms: &'static [&'static str],
     key: DecodingKey,
+    /// Whether the set says that it is for signatures.
+    has_use: bool,
 }
 
 impl Key {
@@ -77,7 +79,12 @@ impl Key {
             ("OKP", Some("Ed25519")) => (DecodingKey::from_ed_der(&decode(text("x")?)?), ED25519),
             _ => return None,
         };
-        Some(Self { id: text("kid").map(str::to_owned), algorithms, key })
+        Some(Self {
+            id: text("kid").map(str::to_owned),
+            algorithms,
+            key,
+            has_use: text("use").is_some(),
+        })
     }
 
     /// `algorithm` is one of the key's. `None` means that the key or the signature is malformed.
@@ -104,6 +111,10 @@ impl KeySet {
         let keys = document.get("keys").and_then(Value::as_array);
         let keys = keys.ok_or("the key set has no array \"keys\"")?;
         Ok(Self(keys.iter().filter_map(Key::parse).collect()))
+    }
+
+    pub(super) fn drop_keys_without_use(&mut self) {
+        self.0.retain(|key| key.has_use);
     }
 
     pub(super) const fn is_empty(&self) -> bool {

@@ -5,10 +5,13 @@ pub mod endpoint;
 pub mod key_source;
 pub mod keys;
 pub mod server;
+pub mod strimzi;
 pub mod token;
 
-use super::Mechanism;
+use base64::prelude::{BASE64_STANDARD, Engine};
+
 use super::jaas::LoginModule;
+use super::{Mechanism, Secret};
 
 /// Separates the fields of a client's message. Alone, it acknowledges an error.
 const SEPARATOR: char = '\u{1}';
@@ -39,6 +42,20 @@ pub fn check_class(get: Lookup<'_>, key: &str, known: &[&str]) -> Result<(), Str
     let Some(class) = setting(get, key).filter(|class| !is_known(class)) else { return Ok(()) };
     let remedy = known.first().map_or("remove it".to_owned(), |it| format!("use {PACKAGE}{it}"));
     Err(format!("{key} is {class}, but millrace cannot load Java classes: {remedy}"))
+}
+
+fn form_encoded(text: &str) -> String {
+    let encode = |byte: u8| match byte {
+        b' ' => "+".to_owned(),
+        _ if byte.is_ascii_alphanumeric() || b"-_.*".contains(&byte) => char::from(byte).into(),
+        _ => format!("%{byte:02X}"),
+    };
+    text.bytes().map(encode).collect()
+}
+
+/// The `Authorization` header of a client of the identity provider.
+fn basic_authorization(id: &str, secret: &str) -> Secret {
+    format!("Basic {}", BASE64_STANDARD.encode(format!("{id}:{secret}"))).into()
 }
 
 /// Whether this can be a bearer token (RFC 6750).

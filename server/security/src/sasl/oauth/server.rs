@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
+use millrace_formats::types::TimestampMs;
+
 use super::key_source::KeySource;
 use super::token::{Rejection, TokenRules};
 use super::{SEPARATOR, is_field, is_token};
-use crate::sasl::server::{Failure, ServerContext, ServerExchange, Step, Verifier, quoted};
+use crate::sasl::server::{Effort, Failure, ServerContext, ServerExchange, Step, Verifier, quoted};
 
 /// All that a client learns about a refused token.
 const INVALID_TOKEN: &str = r#"{"status":"invalid_token"}"#;
@@ -21,17 +23,49 @@ pub struct TokenVerifier {
 
 impl Verifier for TokenVerifier {
     fn start(&self) -> Box<dyn ServerExchange> {
-        Box::new(Exchange { verifier: self.clone(), rejection: None })
+        exchange(Arc::new(self.clone()))
     }
 }
 
+/// Decides about tokens.
+pub(super) trait Validator: Send + Sync {
+    fn effort(&self) -> Effort {
+        Effort::Small
+    }
+
+    /// Returns the user, and when the token expires.
+    fn validate(
+        &self,
+        token: &str,
+        now_ms: TimestampMs,
+    ) -> Result<(String, TimestampMs), Rejection>;
+}
+
+impl Validator for TokenVerifier {
+    fn validate(
+        &self,
+        token: &str,
+        now_ms: TimestampMs,
+    ) -> Result<(String, TimestampMs), Rejection> {
+        self.rules.check(&self.keys.signed_claims(token)?, now_ms)
+    }
+}
+
+pub(super) fn exchange(validator: Arc<dyn Validator>) -> Box<dyn ServerExchange> {
+    Box::new(Exchange { validator, rejection: None })
+}
+
 struct Exchange {
-    verifier: TokenVerifier,
+    validator: Arc<dyn Validator>,
     /// The error that the client has to acknowledge.
     rejection: Option<Rejection>,
 }
 
 impl ServerExchange for Exchange {
+    fn effort(&self, _message: &[u8]) -> Effort {
+        if self.rejection.is_some() { Effort::Small } else { self.validator.effort() }
+    }
+
     fn step(&mut self, message: &[u8], context: &ServerContext<'_>) -> Result<Step, Failure> {
         // Whatever the client answers, it gets no second try without the delay of a failure.
         if let Some(rejection) = &self.rejection {
@@ -40,8 +74,7 @@ impl ServerExchange for Exchange {
         }
         let (identity, token) = parse(message)
             .ok_or_else(|| Failure::hidden("the first message does not follow RFC 7628"))?;
-        let TokenVerifier { rules, keys } = &self.verifier;
-        match keys.signed_claims(token).and_then(|claims| rules.check(&claims, context.now_ms)) {
+        match self.validator.validate(token, context.now_ms) {
             Ok((user, _)) if !identity.is_empty() && identity != user => Err(Failure {
                 message: Some(format!(
                     "Authentication failed: Client requested an authorization id ({}) that is different from the \

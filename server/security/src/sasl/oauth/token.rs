@@ -11,7 +11,7 @@ use super::keys::{KeySet, is_accepted};
 use crate::sasl::server::quoted;
 
 /// The largest token, and its largest header, which is parsed before the signature is checked. Bytes.
-const TOKEN_BYTES_MAX: usize = 64 * 1024;
+pub(super) const TOKEN_BYTES_MAX: usize = 64 * 1024;
 const HEADER_BYTES_MAX: usize = 16 * 1024;
 
 /// The header or the claims of a token.
@@ -55,6 +55,12 @@ pub enum Rejection {
     /// Its beginning, in this many seconds.
     #[error("the token becomes valid in {0} s")]
     Early(i64),
+    /// A request about it has failed, or was answered in the negative.
+    #[error("the identity provider does not confirm the token: {0}")]
+    Unconfirmed(String),
+    /// The operator's condition.
+    #[error("the claims do not meet oauth.custom.claim.check")]
+    Filtered,
 }
 
 /// What a token must claim.
@@ -116,7 +122,7 @@ fn texts(claim: &Value) -> Option<Vec<&str>> {
 }
 
 /// Like Java's `trim`, which keeps the spaces of Unicode, so that names that differ in them stay different.
-fn trim(text: &str) -> &str {
+pub(super) fn trim(text: &str) -> &str {
     text.trim_matches(|it| it <= ' ')
 }
 

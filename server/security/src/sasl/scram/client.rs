@@ -10,6 +10,7 @@ pub(in crate::sasl) struct ScramClient {
     hash: ScramHash,
     password: Password,
     nonce: String,
+    extensions: &'static str,
     state: State,
 }
 
@@ -29,12 +30,17 @@ impl ScramClient {
     }
 
     pub(super) const fn with_nonce(hash: ScramHash, password: Password, nonce: String) -> Self {
-        Self { hash, password, nonce, state: State::New }
+        Self { hash, password, nonce, extensions: "", state: State::New }
+    }
+
+    /// The user is the id of a delegation token.
+    pub(in crate::sasl) fn with_token(hash: ScramHash, token: Password) -> Self {
+        Self { extensions: ",tokenauth=true", ..Self::new(hash, token) }
     }
 
     fn first_bare(&self) -> String {
         let name = self.password.user.replace('=', "=3D").replace(',', "=2C");
-        format!("n={name},r={}", self.nonce)
+        format!("n={name},r={}{}", self.nonce, self.extensions)
     }
 
     fn final_message(&mut self, challenge: &[u8]) -> Result<String, LoginError> {

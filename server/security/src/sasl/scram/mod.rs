@@ -1,6 +1,6 @@
 //! SCRAM (RFC 5802) as Kafka speaks it: without SASLprep and channel binding.
 //!
-//! The broker stores keys that are derived from the password, so only clients run the slow PBKDF2.
+//! The broker stores keys that are derived from the password, so it runs the slow PBKDF2 only for delegation tokens.
 
 pub(super) mod client;
 pub mod server;

@@ -2,7 +2,6 @@
 //!
 //! An unknown user gets a made-up salt and fails at the proof, like a known one with a wrong password.
 
-use std::rc::Rc;
 use std::sync::Arc;
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
@@ -11,13 +10,14 @@ use millrace_formats::scram::ScramCredentials;
 use millrace_formats::scram::UserScramCredential;
 
 use super::{ITERATIONS, ScramHash, attributes, base36, message_text, random_text, xor};
-use crate::sasl::server::{Failure, ServerContext, ServerExchange, Step, Verifier, quoted};
+use crate::sasl::delegation::Delegation;
+use crate::sasl::server::{Effort, Failure, ServerContext, ServerExchange, Step, Verifier, quoted};
 
 /// Verifies clients with the credentials in the metadata.
 #[derive(Debug, Clone)]
 pub struct ScramVerifier {
     hash: ScramHash,
-    cluster_id: Rc<str>,
+    cluster_id: Arc<str>,
 }
 
 impl ScramVerifier {
@@ -29,7 +29,7 @@ impl ScramVerifier {
     }
 
     pub(super) fn start_with_nonce(&self, nonce: String) -> Box<dyn ServerExchange> {
-        Box::new(Exchange { verifier: self.clone(), nonce, first: None })
+        Box::new(Exchange { verifier: self.clone(), nonce, first: None, is_delegated: false })
     }
 
     fn credential<'a>(
@@ -69,6 +69,7 @@ struct Exchange {
     /// The server's part of the nonce.
     nonce: String,
     first: Option<FirstMessages>,
+    is_delegated: bool,
 }
 
 /// What the first message of each side has settled.
@@ -111,19 +112,28 @@ fn unescape(name: &str) -> Option<String> {
     (is_valid && !name.is_empty()).then(|| name.replace("=2C", ",").replace("=3D", "="))
 }
 
+fn delegation(context: &ServerContext<'_>, id: &str) -> Result<Delegation, Failure> {
+    (context.delegations)(id).map_err(|why| Failure::hidden(format!("token {}: {why}", quoted(id))))
+}
+
 impl Exchange {
-    fn first(&mut self, token: &[u8], credentials: &ScramCredentials) -> Result<Step, Failure> {
+    fn first(&mut self, token: &[u8], context: &ServerContext<'_>) -> Result<Step, Failure> {
         let ClientFirst { identity, user, nonce, is_token, bare } = ClientFirst::parse(token)
             .ok_or_else(|| Failure::hidden("the first SCRAM message is malformed"))?;
-        if is_token {
-            return Err(Failure::hidden("delegation tokens are not supported"));
-        }
         if identity.is_some_and(|identity| identity != user) {
             return Err(Failure::other_identity());
         }
-        // Made for every user, so that the time of the answer reveals nothing.
-        let decoy = Arc::new(self.verifier.decoy(credentials, &user));
-        let credential = self.verifier.credential(credentials, &user).map_or(decoy, Arc::clone);
+        self.is_delegated = is_token;
+        let credential = if is_token {
+            let password = delegation(context, &user)?.password;
+            let (hash, salt, iterations) = (self.verifier.hash, random_text(), *ITERATIONS.start());
+            let salted = hash.salted_password(password.expose(), salt.as_bytes(), iterations);
+            Arc::new(hash.credential(&user, salt.as_bytes(), iterations, &salted))
+        } else {
+            // Made for every user, so that the time of the answer reveals nothing.
+            let decoy = Arc::new(self.verifier.decoy(context.credentials, &user));
+            self.verifier.credential(context.credentials, &user).map_or(decoy, Arc::clone)
+        };
         let nonce = format!("{nonce}{}", self.nonce);
         let salt = BASE64_STANDARD.encode(&credential.salt);
         let challenge = format!("r={nonce},s={salt},i={}", credential.iterations);
@@ -136,7 +146,7 @@ impl Exchange {
         &self,
         first: FirstMessages,
         token: &[u8],
-        credentials: &ScramCredentials,
+        context: &ServerContext<'_>,
     ) -> Result<Step, Failure> {
         let FirstMessages { user, credential, .. } = first;
         let fail = |cause: &str| Failure::hidden(format!("{cause} {}", quoted(&user)));
@@ -155,7 +165,14 @@ impl Exchange {
         let stored_key = hash.digest(&xor(&proof, &signature));
         let is_proven = verify_slices_are_equal(&stored_key, &credential.stored_key).is_ok()
             && proof.len() == signature.len();
-        match self.verifier.credential(credentials, &user) {
+        let delegation = self.is_delegated.then(|| delegation(context, &user)).transpose()?;
+        match self.verifier.credential(context.credentials, &user) {
+            _ if self.is_delegated && is_proven => {}
+            _ if self.is_delegated => {
+                return Err(fail(
+                    "wrong password, or another delegation.token.secret.key, for token",
+                ));
+            }
             None => return Err(fail("unknown user")),
             Some(now) if *now != credential => return Err(fail("changed credential of user")),
             Some(_) if !is_proven => return Err(fail("wrong password of user")),
@@ -166,15 +183,26 @@ impl Exchange {
         }
         let signature = hash.hmac(&credential.server_key, signed.as_bytes());
         let token = format!("v={}", BASE64_STANDARD.encode(signature)).into_bytes();
-        Ok(Step::Done { token, user, expires_ms: None })
+        let (user, expires_ms) =
+            delegation.map_or((user, None), |it| (it.user, Some(it.expires_ms)));
+        Ok(Step::Done { token, user, expires_ms })
     }
 }
 
 impl ServerExchange for Exchange {
+    fn effort(&self, token: &[u8]) -> Effort {
+        let derives_key = ClientFirst::parse(token).is_some_and(|first| first.is_token);
+        if derives_key { Effort::Local } else { Effort::Small }
+    }
+
+    fn is_delegated(&self) -> bool {
+        self.is_delegated
+    }
+
     fn step(&mut self, token: &[u8], context: &ServerContext<'_>) -> Result<Step, Failure> {
         match self.first.take() {
-            None => self.first(token, context.credentials),
-            Some(first) => self.last(first, token, context.credentials),
+            None => self.first(token, context),
+            Some(first) => self.last(first, token, context),
         }
     }
 }

@@ -39,7 +39,7 @@ fn credentials() -> ScramCredentials {
 fn serve(messages: &[(&str, &ScramCredentials)]) -> Result<Step, Failure> {
     let mut server = ScramVerifier::new(HASH, "cluster").start_with_nonce(SERVER_NONCE.to_owned());
     messages.iter().try_fold(Step::Challenge(Vec::new()), |_, (text, credentials)| {
-        server.step(text.as_bytes(), &ServerContext { credentials, now_ms: 0 })
+        server.step(text.as_bytes(), &ServerContext::new(credentials, 0))
     })
 }
 

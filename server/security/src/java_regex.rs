@@ -1,0 +1,169 @@
+//! Regular expressions and replacements in Java's syntax, as Kafka's settings have them.
+
+use fancy_regex::{Captures, Regex};
+
+/// A pattern that has to match a whole text.
+#[derive(Debug, Clone)]
+pub struct WholePattern(Box<Regex>);
+
+impl PartialEq for WholePattern {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.as_str() == other.0.as_str()
+    }
+}
+
+impl WholePattern {
+    /// Compiles a pattern.
+    ///
+    /// # Errors
+    /// Why it is invalid.
+    pub fn new(pattern: &str) -> Result<Self, String> {
+        // In the group, `a)|(b` would be valid.
+        let alone = compile(&translate(pattern))?;
+        compile(&format!(r"\A(?:{})\z", alone.as_str())).map(Self)
+    }
+
+    /// Whether it matches.
+    ///
+    /// # Errors
+    /// If it needs too much backtracking.
+    pub fn matches(&self, text: &str) -> Result<bool, String> {
+        self.0.is_match(text).map_err(|error| error.to_string())
+    }
+}
+
+/// A pattern with the text that replaces its matches.
+#[derive(Debug, Clone)]
+pub(crate) struct Replacement {
+    pattern: Box<Regex>,
+    parts: Vec<Part>,
+}
+
+#[derive(Debug, Clone)]
+enum Part {
+    Literal(char),
+    Group(usize),
+}
+
+fn compile(pattern: &str) -> Result<Box<Regex>, String> {
+    Regex::new(pattern).map(Box::new).map_err(|error| error.to_string())
+}
+
+/// Rewrites the escapes that mean something else in Java, where classes such as `\w` have only ASCII characters.
+fn translate(pattern: &str) -> String {
+    let literal = |c: char| format!("\\x{{{:x}}}", u32::from(c));
+    let (mut result, mut rest) = (String::new(), pattern);
+    while let Some((before, after)) = rest.split_once('\\') {
+        result.push_str(before);
+        let mut chars = after.chars();
+        let escaped = chars.next().unwrap_or('\\');
+        rest = chars.as_str();
+        result.push_str(&match escaped {
+            'd' => "[0-9]".to_owned(),
+            'D' => "[^0-9]".to_owned(),
+            'w' => "[0-9A-Za-z_]".to_owned(),
+            'W' => "[^0-9A-Za-z_]".to_owned(),
+            's' => r"[\x09-\x0d\x20]".to_owned(),
+            'S' => r"[^\x09-\x0d\x20]".to_owned(),
+            'h' => r"[\x09\p{Zs}]".to_owned(),
+            'H' => r"[^\x09\p{Zs}]".to_owned(),
+            'Q' => {
+                let (quoted, after) = rest.split_once("\\E").unwrap_or((rest, ""));
+                rest = after;
+                quoted.chars().map(literal).collect()
+            }
+            c if c.is_ascii_alphanumeric() => format!("\\{c}"),
+            c => literal(c),
+        });
+    }
+    result + rest
+}
+
+/// Java's syntax: `$1`, `${name}` and backslashes. As in Kafka, the number of a group that does not exist is text.
+fn parse_replacement(text: &str, pattern: &Regex) -> Result<Vec<Part>, String> {
+    let (mut parts, mut chars) = (Vec::new(), text.chars().peekable());
+    let is_group = |group: &usize| *group < pattern.captures_len();
+    let digit = |c: Option<&char>| Some(c?.to_digit(10)? as usize);
+    while let Some(c) = chars.next() {
+        parts.push(match c {
+            '\\' => Part::Literal(chars.next().unwrap_or(c)),
+            '$' if chars.next_if_eq(&'{').is_some() => {
+                let name: String = chars.by_ref().take_while(|c| *c != '}').collect();
+                let group = pattern.capture_names().position(|it| it == Some(name.as_str()));
+                Part::Group(group.ok_or_else(|| format!("the pattern has no group {name}"))?)
+            }
+            '$' => {
+                let first = digit(chars.peek()).ok_or("the number of a group must follow $")?;
+                let (mut group, mut next) = (None, Some(first));
+                while let Some(number) = next.filter(is_group) {
+                    chars.next();
+                    group = Some(number);
+                    next = digit(chars.peek()).map(|digit| number * 10 + digit);
+                }
+                group.map_or(Part::Literal(c), Part::Group)
+            }
+            _ => Part::Literal(c),
+        });
+    }
+    Ok(parts)
+}
+
+impl Replacement {
+    pub(crate) fn new(pattern: &str, replacement: &str) -> Result<Self, String> {
+        let pattern = compile(&translate(pattern))?;
+        Ok(Self { parts: parse_replacement(replacement, &pattern)?, pattern })
+    }
+
+    /// Replaces the first match, or all.
+    pub(crate) fn apply(&self, text: &str, replaces_all: bool) -> Result<String, String> {
+        let find =
+            |position| self.pattern.captures_from_pos(text, position).map_err(|it| it.to_string());
+        // Unlike `replace_all`, Java also replaces an empty match that follows another match.
+        let (mut result, mut copied, mut position) = (String::new(), 0, 0);
+        while position <= text.len()
+            && (replaces_all || position == 0)
+            && let Some(captures) = find(position)?
+            && let Some(found) = captures.get(0)
+        {
+            result.push_str(text.get(copied..found.start()).unwrap_or_default());
+            self.expand(&captures, &mut result);
+            copied = found.end();
+            let next_char = text[copied..].chars().next().map_or(1, char::len_utf8);
+            position = copied + if found.range().is_empty() { next_char } else { 0 };
+        }
+        Ok(result + &text[copied..])
+    }
+
+    fn expand(&self, captures: &Captures<'_, str>, result: &mut String) {
+        for part in &self.parts {
+            match part {
+                Part::Literal(c) => result.push(*c),
+                Part::Group(group) => {
+                    result.push_str(captures.get(*group).map_or("", |it| it.as_str()))
+                }
+            }
+        }
+    }
+}
+
+/// A function that changes the case of a name, or keeps it.
+pub(crate) type ChangeCase = fn(&str) -> String;
+
+/// Takes the `L` or `U` with which a rule for names may end.
+pub(crate) fn case_flag(text: &str) -> (ChangeCase, &str) {
+    match text.split_at_checked(1) {
+        Some(("L", rest)) => (str::to_lowercase, rest),
+        Some(("U", rest)) => (str::to_uppercase, rest),
+        _ => (str::to_owned, text),
+    }
+}
+
+/// Splits at the first slash that no backslash escapes.
+pub(crate) fn split_at_slash(text: &str) -> Option<(&str, &str)> {
+    let mut is_escaped = false;
+    text.split_once(|c| {
+        let is_end = c == '/' && !is_escaped;
+        is_escaped = c == '\\' && !is_escaped;
+        is_end
+    })
+}

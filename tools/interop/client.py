@@ -1,5 +1,6 @@
 """Runs client programs and returns their output."""
 
+import re
 import shlex
 import subprocess
 
@@ -45,15 +46,16 @@ def tool(main, *arguments, options=SMALL_JVM, jars=provision.JARS, **run_options
     return out
 
 
-def tools(commands, seconds=110):
+def tools(commands, seconds=110, jars=provision.JARS):
     """Runs several of Kafka's tools in one JVM. A command is a main class with its arguments. Returns the exit code and the
     output of each, without stack traces."""
     lines = "".join("\t".join(map(str, command)) + "\n" for command in commands)
-    out, _ = run(kafka_node.java("KafkaTools", options=SMALL_JVM), stdin=lines, seconds=seconds)
+    out, _ = run(kafka_node.java("KafkaTools", options=SMALL_JVM, jars=jars), stdin=lines, seconds=seconds)
     results, text = [], ""
     for line in out.splitlines():
-        if line.startswith("\0"):
-            results.append((int(line[1:]), text))
+        # The output of a tool may lack its last line break.
+        if end := re.fullmatch(r"(.*)\0(-?\d+)", line):
+            results.append((int(end[2]), text + end[1]))
             text = ""
         elif line.strip() and not line.startswith(("\tat ", "Caused by: ", "\t... ")):
             text += line.rstrip() + "\n"

@@ -107,6 +107,8 @@ class Node(targets.Broker):
 class Controller(Node):
     """A node that is only a controller."""
 
+    jars = provision.CONTROLLER_JARS
+
     def __init__(self, cluster, node_id, port, kind="kafka"):
         super().__init__(cluster, "controller", node_id, port, kind)
 
@@ -121,7 +123,7 @@ class Controller(Node):
     def command(self):
         if self.kind == "millrace":
             return [str(targets.Millrace.binary), str(self.file)]
-        return self.kafka_command("INFO", jars=provision.CONTROLLER_JARS)
+        return self.kafka_command("INFO", jars=self.jars)
 
 
 class BrokerNode(Node):
@@ -234,7 +236,7 @@ class Cluster:
         if first.kind == "millrace":
             client.run([storage_tool(), "storage", *arguments], seconds=60)
         else:
-            client.tool("kafka.tools.StorageTool", *arguments, seconds=60, jars=provision.CONTROLLER_JARS)
+            client.tool("kafka.tools.StorageTool", *arguments, seconds=60, jars=first.jars)
         file.unlink()
         first.write_meta_properties(ids[first.id])
         # The directories of controllers differ only in this file, and copies save the time to start more JVMs.

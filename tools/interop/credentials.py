@@ -79,6 +79,7 @@ class Issuer:
     def token(self, user, algorithm="RS256", **claims):
         now = int(time.time())
         claims = {"sub": user, "iss": ISSUER, "aud": AUDIENCE, "iat": now - 7200, "exp": now + 36_000, **claims}
+        claims = {name: value for name, value in claims.items() if value is not None}
         signed = ".".join(encode(json.dumps(part).encode()) for part in ({"alg": algorithm, "kid": "one"}, claims))
         if algorithm == "none":
             return f"{signed}."

@@ -52,7 +52,7 @@ def properties(data, port, controller_port, overrides):
     return "".join(f"{key}={value}\n" for key, value in values.items())
 
 
-def prepare(data, port, controller_port, overrides):
+def prepare(data, port, controller_port, overrides, jars=provision.JARS):
     """Writes the configuration file next to the data directory, and formats the directory if it is new."""
     data = Path(data)
     file = data.parent / f"{data.name}.properties"
@@ -61,20 +61,20 @@ def prepare(data, port, controller_port, overrides):
     if not (data / "meta.properties").exists():
         subprocess.run(
             java("kafka.tools.StorageTool", "format", "--standalone", "-t", CLUSTER_ID,
-                 "-c", file, options=["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]),
+                 "-c", file, options=["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"], jars=jars),
             check=True, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE,
         )
     return file
 
 
-def command(file, heap="1G"):
+def command(file, heap="1G", jars=provision.JARS):
     """Returns the command line of the broker, with the JVM options of Kafka's start script."""
     options = [
         f"-Xmx{heap}", f"-Xms{heap}", "-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20",
         "-XX:InitiatingHeapOccupancyPercent=35", "-XX:+ExplicitGCInvokesConcurrent",
         "-Djava.awt.headless=true", f"-Dlog4j2.configurationFile={HERE / 'log4j2.properties'}",
     ]
-    return java("kafka.Kafka", file, options=options)
+    return java("kafka.Kafka", file, options=options, jars=jars)
 
 
 def is_free(port):

@@ -7,6 +7,7 @@ import time
 from pathlib import Path
 
 import kafka_node
+import provision
 from check import Failed
 
 # Settings for short runs. The quick start checks use the defaults instead. Two shards, on any machine, cause cross-shard
@@ -176,14 +177,15 @@ class Kafka(Broker):
     """Apache Kafka as a combined controller and broker."""
 
     name = "kafka"
+    jars = provision.JARS
 
     def __init__(self, *arguments, **options):
         super().__init__(*arguments, **options)
         self.controller_port = kafka_node.free_port()
 
     def command(self):
-        file = kafka_node.prepare(self.data, self.port, self.controller_port, self.overrides)
-        return kafka_node.command(file, heap="512m")
+        file = kafka_node.prepare(self.data, self.port, self.controller_port, self.overrides, self.jars)
+        return kafka_node.command(file, heap="512m", jars=self.jars)
 
 
 TARGETS = {"millrace": Millrace, "kafka": Kafka}

@@ -72,7 +72,7 @@ def candidates(cluster, old_controller):
         Candidate(cluster, "unknown-listener", 14, {"inter.broker.listener.name": "REPLICATION"}):
             ("inter.broker.listener.name", "REPLICATION"),
         Candidate(cluster, "old-controllers", 15, {"controller.quorum.bootstrap.servers": old_controller.address}):
-            ("Apache Kafka 4.0 or later",),
+            ("Apache Kafka 3.9 or later",),
     }
 
 

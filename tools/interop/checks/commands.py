@@ -201,7 +201,7 @@ def inputs(context):
         for name, *arguments, wanted in [
             ("topics", "--list", "--zookeeper", "localhost:2181", "--zookeeper is not supported"),
             ("consumer-groups", "--validate-regex", "a", "--list", "cannot be used with"),
-            ("console-consumer", "--topic", "t", "--command-property", "security.protocol=SASL_SSL", "GSSAPI is not supported"),
+            ("console-consumer", "--topic", "t", "--command-property", "security.protocol=SASL_SSL", "sasl.mechanism=GSSAPI"),
             ("console-consumer", "--topic", "t", "--property", "key.deserializer.deserializer.encoding=UTF-16", "encoding is not supported"),
             ("console-consumer", "--topic", "t", "--formatter", "my.Formatter", "my.Formatter is not supported"),
             ("broker-api-versions", "--command-config", context.work / "missing", "cannot read"),

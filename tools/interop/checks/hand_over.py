@@ -45,7 +45,8 @@ def format_with_kafka(cluster: Cluster, nodes: Sequence[Node], *options: str) ->
     """Runs `kafka-storage format` with the configuration of each node."""
     for node in nodes:
         node.configure()
-    results = tools([("kafka.tools.StorageTool", "format", "--cluster-id", cluster.id, "--config", node.file, *options) for node in nodes])
+    commands = [("kafka.tools.StorageTool", "format", "--cluster-id", cluster.id, "--config", node.file, *options) for node in nodes]
+    results = tools(commands, jars=nodes[0].jars)
     expect(all(code == 0 for code, _ in results), f"kafka-storage format: {results}")
 
 

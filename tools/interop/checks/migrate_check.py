@@ -68,8 +68,8 @@ def files(context: Context) -> None:
                 ({"metadata.log.dir": context.work / "metadata"}, "metadata.log.dir"),
                 ({**of_cluster, "metadata.log.dir": context.work / "metadata"}, "the first entry of log.dirs"),
                 ({**provider, "config.providers.file.class": "com.example.Vault", "broker.rack": "${file:/a:b}"}, "own providers"),
-                (sasl, "Kerberos"),
-                ({**plain, **users, "delegation.token.secret.key": SECRET}, "delegation tokens"),
+                ({**sasl, "gssapi.sasl.jaas.config": "com.sun.security.auth.module.Krb5LoginModule required;"}, "useKeyTab"),
+                ({**plain, **users, "sasl.login.class": "com.example.Login"}, "Java classes"),
                 ({**tls, **store, "ssl.keystore.password": SECRET}, "the password is wrong")):
             expect_same_refusal(migrate(broker.bootstrap, write(file, base | settings)), file, text)
         for settings, text in (
@@ -136,6 +136,4 @@ def described_sasl(context: Context) -> None:
                        "listener.name.sasl_plaintext.plain.sasl.jaas.config": jaas("PLAIN", user_paula=SECRET)}
     with kafka:
         found = migrate(kafka.bootstrap)
-    expect(len(findings(found, "refused", "check_failed").splitlines()) == 1, f"only tokens are refused:\n{findings(found)}")
-    expect_findings(found, "refused", "broker 1: listener.name.sasl_plaintext.plain.sasl.jaas.config")
-    expect_same_refusal(found, context.work / "kafka.properties", "delegation tokens")
+    expect_findings(found, "ready", "broker 1: listener.name.sasl_plaintext.plain.sasl.jaas.config")

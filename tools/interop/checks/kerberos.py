@@ -12,11 +12,12 @@ from contextlib import contextmanager
 from check import FRESH, Context, check, expect
 from client import run, tools
 from cluster import Cluster, CombinedCluster, storage_tool
+from container import Container, Host
 from differential.schemas import Message
 from realm import SERVICE, Realm
 from target import Broker
 
-from . import confluent, wire
+from . import confluent, image, wire
 from .commands_json import expect_equal
 from .delegation_tokens import TOKEN_SETTINGS, expect_login, expect_token_rules, log_in, renew
 from .hand_over import SETTINGS, format_with_kafka, static_quorum
@@ -73,6 +74,22 @@ def clients(context: Context) -> None:
             # The sessions of this run are renewed.
             run([storage_tool().with_name("millrace-bench"), "run", "--bootstrap", address, "--command-config", realm.client_file(SERVICE),
                  "--rate", 100, "--warmup", "0s", "--duration", "4s", "--out", context.work / "result"], seconds=120)
+
+
+@check("image: Kerberos works with a read-only root", **image.OPTIONS | {"needs": (*image.OPTIONS["needs"], "kerberos")})
+def in_container(context: Context) -> None:
+    host = Host(context)
+    host.publish(9092, 9092)
+    with home_realm(context) as realm:
+        realm.keytab(SERVICE).chmod(0o644)
+        module = realm.jaas(SERVICE).replace(str(realm.directory), image.SECRETS)
+        (realm.directory / "jaas.conf").write_text(f"KafkaServer {{ {module} }};")
+        variables = image.settings(
+            advertised_listeners="SASL_PLAINTEXT://localhost:9092", delegation_token_secret_key="key",
+            opts=f"-Djava.security.auth.login.config={image.SECRETS}/jaas.conf -Djava.security.krb5.conf={image.SECRETS}/krb5.conf")
+        with Container(host, variables, volumes={image.SECRETS: realm.directory}, read_only=True) as container:
+            container.wait_for_line()
+            expect_equal(user_of(realm, 9092, "alice"), "User:alice")
 
 
 def unused_ticket(realm: Realm, port: int, principal: str, service: str = "kafka") -> bytes:

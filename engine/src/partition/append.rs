@@ -197,6 +197,7 @@ impl<W> Partition<W> {
         header.partition_leader_epoch = self.leader_epoch;
         stamp_leader(head, base_offset, self.leader_epoch);
         self.store_batch(pool, now, header, head, body);
+        self.led_batches += 1;
         if header.has_producer_id() && !header.is_control() {
             self.producers.update(header, base_offset, header.max_timestamp, now.wall_ms);
         }

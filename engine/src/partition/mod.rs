@@ -133,6 +133,12 @@ pub struct Partition<W> {
     pub appended_records: u64,
     /// Bytes that were appended since the partition was opened.
     pub appended_bytes: u64,
+    /// Batches that were appended as the leader since the partition was opened.
+    pub led_batches: u64,
+    /// Those of `appended_records` that were copied from a leader.
+    pub replicated_records: u64,
+    /// Those of `appended_bytes` that were copied from a leader.
+    pub replicated_bytes: u64,
     /// Whether a commit is writing straight to the segments, without the write-ahead log.
     is_committing: bool,
     /// Segments from this offset on are being cleaned. Retention stops before them.
@@ -220,6 +226,9 @@ impl<W> Partition<W> {
             last_cache_hit: None,
             appended_records: 0,
             appended_bytes: 0,
+            led_batches: 0,
+            replicated_records: 0,
+            replicated_bytes: 0,
             is_committing: false,
             replacing_from: None,
             reserved_bytes: 0,
@@ -278,6 +287,12 @@ impl<W> Partition<W> {
     pub fn bytes(&self) -> u64 {
         self.sealed.iter().map(|segment| segment.bytes).sum::<u64>()
             + self.open.iter().map(OpenSegment::bytes).sum::<u64>()
+    }
+
+    /// The number of local segments.
+    #[must_use]
+    pub fn segment_count(&self) -> usize {
+        self.sealed.len() + self.open.len()
     }
 
     /// Memory used by recent records. Bytes.

@@ -159,6 +159,8 @@ impl<W> Partition<W> {
                 return Err(corrupt("it overlaps with the log"));
             }
             self.store_batch(pool, now, &header, batch, &[]);
+            self.replicated_records += u64::try_from(header.record_count).unwrap_or_default();
+            self.replicated_bytes += batch.len() as u64;
             let end = EndTransactionMarker::from_batch(&header, batch);
             let ended = self.producers.replay(&header, end);
             self.index_transaction(ended);
@@ -183,6 +185,12 @@ impl<W> Partition<W> {
     pub fn set_leader_high_watermark(&mut self, high_watermark: Offset) {
         self.leader_high_watermark = high_watermark;
         self.advance_high_watermark();
+    }
+
+    /// The committed offsets that a follower lacks, as of its last fetch.
+    #[must_use]
+    pub fn replica_lag(&self) -> i64 {
+        if self.is_catching_up() { self.leader_high_watermark - self.offsets.log_end() } else { 0 }
     }
 
     /// Whether this is a follower that lacks committed records. Its leader does not wait for it.

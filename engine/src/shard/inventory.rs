@@ -59,6 +59,20 @@ pub struct LogStats {
     pub appended_records: u64,
     /// Bytes that were appended since the partition was opened.
     pub appended_bytes: u64,
+    /// Batches that were appended as the leader since the partition was opened.
+    pub led_batches: u64,
+    /// Those of `appended_records` that were copied from a leader.
+    pub replicated_records: u64,
+    /// Those of `appended_bytes` that were copied from a leader.
+    pub replicated_bytes: u64,
+    /// The offset after the last record.
+    pub log_end: Offset,
+    /// The committed offsets that a follower lacks.
+    pub replica_lag: i64,
+    /// The number of local segments.
+    pub segments: usize,
+    /// `min.insync.replicas`.
+    pub min_in_sync: usize,
 }
 
 /// Identifies a group by its coordinator's partition and its id.
@@ -147,6 +161,13 @@ impl Shard {
                     bytes: partition.bytes(),
                     appended_records: partition.appended_records,
                     appended_bytes: partition.appended_bytes,
+                    led_batches: partition.led_batches,
+                    replicated_records: partition.replicated_records,
+                    replicated_bytes: partition.replicated_bytes,
+                    log_end: partition.offsets.log_end(),
+                    replica_lag: partition.replica_lag(),
+                    segments: partition.segment_count(),
+                    min_in_sync: partition.min_in_sync(),
                 }),
                 _ => None,
             };

@@ -296,6 +296,12 @@ impl Session {
 }
 
 impl FetchSessions {
+    /// The number of sessions, of their partitions, and of evictions since the start.
+    pub(crate) fn counts(&self) -> [usize; 3] {
+        let (consumers, followers) = (self.consumers.counts(), self.followers.counts());
+        std::array::from_fn(|index| consumers[index] + followers[index])
+    }
+
     /// Creates an empty cache for up to `sessions_max` sessions of consumers. Followers have slots of their own, and as many for each
     /// shard, because each shard of another broker needs a session.
     #[must_use]

@@ -4,6 +4,7 @@ mod certificates;
 mod controller_server;
 mod controller_thread;
 mod engine_settings;
+mod exporter;
 mod listeners;
 mod log_dir_location;
 mod log_fields;

@@ -2,6 +2,8 @@
 //!
 //! Only the shard's thread writes the counters. They are atomic so that other threads can read them, also after the shard has stopped.
 
+pub mod sockets;
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,7 +15,22 @@ use millrace_formats::types::{ShardId, TopicId};
 use millrace_io::event::Event;
 use millrace_metadata::quota_kind::QuotaKind;
 
-use crate::protocol::ApiKey;
+use self::sockets::Sockets;
+use crate::protocol::{ApiKey, ErrorCode};
+
+/// Kafka's API keys and versions are below these.
+const API_KEYS: usize = 112;
+const VERSIONS: usize = 24;
+/// The index in [`ApiKey::ALL`] of each of Kafka's API keys.
+static POSITIONS: [usize; API_KEYS] = {
+    let (mut positions, mut at) = ([0; API_KEYS], 0);
+    while at < ApiKey::ALL.len() && (ApiKey::ALL[at] as usize) < API_KEYS {
+        assert!((ApiKey::ALL[at].spec().max as usize) < VERSIONS);
+        positions[ApiKey::ALL[at] as usize] = at;
+        at += 1;
+    }
+    positions
+};
 
 /// A number that one thread writes and any thread may read.
 #[derive(Debug, Default)]
@@ -64,6 +81,10 @@ pub struct Counters {
     shard: ShardId,
     /// In the order of [`ApiKey::ALL`].
     requests: Vec<Counter>,
+    /// By API key and version.
+    versions: Box<[[Counter; VERSIONS]]>,
+    /// Of consumers and of followers, by version.
+    fetches: [[Counter; VERSIONS]; 2],
     bytes_in: Counter,
     bytes_out: Counter,
     connections_open: Counter,
@@ -107,6 +128,8 @@ impl Counters {
         Arc::new(Self {
             shard,
             requests: ApiKey::ALL.iter().map(|_| Counter::default()).collect(),
+            versions: (0..API_KEYS).map(|_| Default::default()).collect(),
+            fetches: Default::default(),
             bytes_in: Counter::default(),
             bytes_out: Counter::default(),
             connections_open: Counter::default(),
@@ -172,6 +195,15 @@ impl Counters {
     /// The number of requests by API, in the order of [`ApiKey::ALL`].
     pub fn by_api(&self) -> impl Iterator<Item = u64> {
         self.requests.iter().map(Counter::get)
+    }
+
+    /// The number of requests with one version of one of Kafka's APIs.
+    pub(crate) fn by_version(&self, api: ApiKey, version: i16) -> u64 {
+        self.versions.get(api as usize).map_or(0, |row| row[version as usize].get())
+    }
+
+    pub(crate) fn fetches(&self, is_follower: bool, version: i16) -> u64 {
+        self.fetches[usize::from(is_follower)][version as usize].get()
     }
 
     /// The current values of all counters except those of requests.
@@ -286,13 +318,38 @@ impl SentRecords {
     }
 }
 
+/// What the connections of a shard have done with a topic.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct TopicCounters {
+    /// To consumers.
+    pub sent: SentRecords,
+    /// Bytes that were read for followers.
+    pub replicated_bytes: u64,
+    /// Reads of a partition.
+    pub reads: u64,
+    /// Those that found corrupt records.
+    pub failed_reads: u64,
+    /// Batches that a leader has not appended.
+    pub refused_appends: u64,
+    /// Those that Kafka counts as failed.
+    pub failed_appends: u64,
+}
+
+impl TopicCounters {
+    /// Counts a read of a partition.
+    pub const fn count_read(&mut self, has_failed: bool) {
+        self.reads += 1;
+        self.failed_reads += has_failed as u64;
+    }
+}
+
 /// Counters with a key. Only the shard's thread can read them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KeyedCounters {
     /// Errors in responses, by API and error code.
     pub errors: BTreeMap<(ApiKey, i16), u64>,
-    /// What was sent to consumers, by topic.
-    pub sent: BTreeMap<TopicId, SentRecords>,
+    /// By topic.
+    pub topics: BTreeMap<TopicId, TopicCounters>,
 }
 
 /// How often the coordinators of transactions were asked about partitions.
@@ -311,6 +368,7 @@ pub struct VerificationTotals {
 pub struct Metrics {
     counters: Arc<Counters>,
     keyed: RefCell<KeyedCounters>,
+    pub(crate) sockets: Sockets,
     /// Notified by the first request since the counters were logged.
     traffic: Event,
     has_traffic: Cell<bool>,
@@ -323,6 +381,7 @@ impl Metrics {
         Self {
             counters,
             keyed: RefCell::default(),
+            sockets: Sockets::default(),
             traffic: Event::default(),
             has_traffic: Cell::new(false),
         }
@@ -334,7 +393,11 @@ impl Metrics {
             self.traffic.raise();
         }
         let counters = &self.counters;
-        let at = ApiKey::ALL.binary_search(&api).ok();
+        let at = if (api as usize) < API_KEYS {
+            Some(POSITIONS[api as usize])
+        } else {
+            ApiKey::ALL.binary_search(&api).ok()
+        };
         if let Some(counter) = at.and_then(|at| counters.requests.get(at)) {
             counter.add(1);
         }
@@ -342,6 +405,41 @@ impl Metrics {
         counters.cross_shard_calls_sent.set(stats.cross_shard_calls_sent);
         counters.cross_shard_calls_received.set(stats.cross_shard_calls_received);
         counters.cross_shard_queue_ns.set(stats.cross_shard_queue_ns);
+    }
+
+    /// Counts the version of a request, which must be supported.
+    pub fn count_version(&self, api: ApiKey, version: i16) {
+        if (api as usize) < API_KEYS {
+            self.counters.versions[api as usize][version as usize].add(1);
+        }
+    }
+
+    /// Counts the sender of a Fetch request with a supported version.
+    pub fn count_fetch(&self, is_follower: bool, version: i16) {
+        self.counters.fetches[usize::from(is_follower)][version as usize].add(1);
+    }
+
+    /// Changes the counters of a topic.
+    pub fn update_topic(&self, topic: TopicId, change: impl FnOnce(&mut TopicCounters)) {
+        change(self.keyed.borrow_mut().topics.entry(topic).or_default());
+    }
+
+    /// Counts the error of a batch that has reached its partition.
+    pub fn count_append_error(&self, topic: TopicId, error: ErrorCode) {
+        let is_failure = match error {
+            // The partition may have appended and counted the batch.
+            ErrorCode::RequestTimedOut
+            | ErrorCode::NotLeaderOrFollower
+            | ErrorCode::KafkaStorageError => return,
+            ErrorCode::MessageTooLarge
+            | ErrorCode::RecordListTooLarge
+            | ErrorCode::CorruptMessage => false,
+            _ => true,
+        };
+        self.update_topic(topic, |it| {
+            it.refused_appends += 1;
+            it.failed_appends += u64::from(is_failure);
+        });
     }
 
     /// Counts an error code in a response. 0 is not an error.
@@ -360,13 +458,13 @@ impl Metrics {
 
     /// Counts records of a topic that are sent to a consumer.
     pub fn count_sent_records(&self, topic: TopicId, sent: SentRecords) {
-        self.keyed.borrow_mut().sent.entry(topic).or_default().add(sent);
+        self.update_topic(topic, |it| it.sent.add(sent));
     }
 
     /// The counters with a key. Forgets those of topics that do not exist any more.
     pub fn keyed(&self, exists: impl Fn(TopicId) -> bool) -> KeyedCounters {
         let mut keyed = self.keyed.borrow_mut();
-        keyed.sent.retain(|topic, _| exists(*topic));
+        keyed.topics.retain(|topic, _| exists(*topic));
         keyed.clone()
     }
 
@@ -402,18 +500,27 @@ impl Metrics {
     }
 
     /// Counts an accepted connection.
-    pub fn connection_opened(&self) {
+    pub fn connection_opened(&self, listener: &str) {
+        self.sockets.update(listener, |it| it.created += 1);
         self.counters.connections_accepted.add(1);
-        self.connection_arrived();
+        self.connection_arrived(listener);
     }
 
     /// Counts a connection that this shard serves from now on.
-    pub fn connection_arrived(&self) {
+    pub fn connection_arrived(&self, listener: &str) {
+        self.sockets.update(listener, |it| it.open += 1);
         self.counters.connections_open.add(1);
     }
 
     /// Counts the end of an accepted connection.
-    pub fn connection_closed(&self) {
+    pub fn connection_closed(&self, listener: &str) {
+        self.sockets.update(listener, |it| it.closed += 1);
+        self.connection_left(listener);
+    }
+
+    /// Counts a connection that this shard no longer serves.
+    pub fn connection_left(&self, listener: &str) {
+        self.sockets.update(listener, |it| it.open = it.open.saturating_sub(1));
         self.counters.connections_open.set(self.counters.connections_open.get().saturating_sub(1));
     }
 
@@ -442,58 +549,4 @@ impl Metrics {
 }
 
 #[cfg(test)]
-mod tests {
-    use millrace_formats::types::Uuid;
-
-    use super::*;
-
-    #[test]
-    fn log_line_shows_cross_shard_calls_and_their_cost() {
-        let counters = Counters::new(3);
-        let metrics = Metrics::new(Arc::clone(&counters));
-        let stats = ClientStats {
-            local_calls: 3,
-            cross_shard_calls_sent: 1,
-            cross_shard_calls_received: 2,
-            cross_shard_queue_ns: 3001,
-            cross_shard_messages: 3,
-        };
-        for api in [ApiKey::Fetch, ApiKey::Produce, ApiKey::Fetch] {
-            metrics.count_request(api, stats);
-        }
-        metrics.connection_opened();
-        metrics.count_received(10);
-        assert_eq!(
-            counters.to_string(),
-            "shard=3 requests=3 Produce=1 Fetch=2 bytes_in=10 bytes_out=0 connections=1 accepted=1 \
-             refused=0 failed=0 local_calls=3 cross_shard_calls_sent=1 cross_shard_share=25.0% \
-             cross_shard_calls_received=2 cross_shard_queue_mean_ns=1500"
-        );
-        assert!(Counters::new(0).to_string().contains("cross_shard_share=0.0%"));
-    }
-
-    #[test]
-    fn errors_and_sent_records_are_counted_by_key() {
-        let metrics = Metrics::new(Counters::new(0));
-        for code in [0, 3, 3, 6] {
-            metrics.count_error(ApiKey::Fetch, code);
-        }
-        let (kept, deleted) = (Uuid(1), Uuid(2));
-        for topic in [kept, kept, deleted] {
-            metrics.count_sent_records(topic, SentRecords { records: 2, bytes: 30 });
-        }
-        let keyed = metrics.keyed(|topic| topic == kept);
-        assert_eq!(keyed.errors, [((ApiKey::Fetch, 3), 2), ((ApiKey::Fetch, 6), 1)].into());
-        assert_eq!(keyed.sent, [(kept, SentRecords { records: 4, bytes: 60 })].into());
-    }
-
-    #[test]
-    fn every_api_has_a_counter() {
-        let counters = Counters::new(0);
-        let metrics = Metrics::new(Arc::clone(&counters));
-        for api in ApiKey::ALL {
-            metrics.count_request(*api, ClientStats::default());
-        }
-        assert!(counters.requests.iter().all(|counter| counter.get() == 1));
-    }
-}
+mod tests;

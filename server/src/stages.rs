@@ -6,6 +6,7 @@
 
 pub mod fetch;
 pub mod histogram;
+pub mod phases;
 pub mod slowest;
 
 use std::cell::Cell;
@@ -15,6 +16,7 @@ pub use histogram::Histogram;
 use millrace_engine::shard::stages::AppendTimes;
 use millrace_formats::codec::Str;
 use millrace_formats::types::{Nanos, TopicId};
+use phases::{RequestPhases, Sends};
 pub use slowest::{SlowProduce, SlowestRequests};
 
 /// The stages of a Produce request in order. Each is named after the event that ends it.
@@ -145,6 +147,8 @@ pub struct StageMetrics {
     pub slowest: SlowestRequests,
     /// Latency of Fetch requests since the start.
     pub fetch: FetchHistograms,
+    /// The times of all requests, for Kafka's metrics.
+    pub phases: RequestPhases,
 }
 
 impl StageMetrics {
@@ -153,6 +157,23 @@ impl StageMetrics {
         match request {
             CompletedRequest::Produce(trace) => self.record_produce(trace, now),
             CompletedRequest::Fetch(trace) => self.fetch.record(trace, now),
+        }
+    }
+
+    /// Records a request whose response the socket has taken.
+    pub fn record_sent(&mut self, request: &CompletedRequest, sends: &Sends) {
+        let (responded, now) = (sends.current.start, sends.current.end);
+        match request {
+            CompletedRequest::Produce(trace) => self.phases.produce.record(now, || {
+                let [queued, admitted, started, flushed, rest] = trace.stage_durations(responded);
+                let blocked = sends.blocked_ns(trace.times.flushed).min(rest);
+                [queued, admitted + started + flushed, rest - blocked, blocked, sends.sending_ns()]
+            }),
+            CompletedRequest::Fetch(trace) => self.phases.fetch[usize::from(trace.is_follower)]
+                .record(now, || {
+                    let [queued, reading, rest] = trace.durations(responded);
+                    [queued, reading, trace.times.waited_ns.unwrap_or(0), rest, sends.sending_ns()]
+                }),
         }
     }
 
@@ -205,7 +226,12 @@ mod tests {
         let fetch = |waited_ns, read_finished| {
             let (started, read_finished) = (Nanos(100), Nanos(read_finished));
             let times = FetchTimes { started, waited_ns, read_finished, is_cold: false };
-            CompletedRequest::Fetch(FetchTrace { received: Nanos(90), times, topic: None })
+            CompletedRequest::Fetch(FetchTrace {
+                received: Nanos(90),
+                times,
+                topic: None,
+                is_follower: false,
+            })
         };
         clock.record_received(Nanos(200));
         clock.record_completed(&fetch(None, 700));

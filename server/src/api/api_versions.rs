@@ -30,6 +30,8 @@ pub(super) async fn handle(
     }
     let software = [&*request.client_software_name, &*request.client_software_version];
     node.activity.set_software(&context.peer, software);
+    let census = node.metrics.sockets.count_software(software, &context.peer.listener);
+    context.peer.activity.software_census.replace(census);
     if context.peer.stage.get() == Stage::Versions {
         context.peer.stage.set(Stage::Handshake);
     }

@@ -70,27 +70,36 @@ pub(super) fn start(
 ) -> Result<ResponseFuture, RequestError> {
     let mut lists = ctx.fetch_lists.take();
     decode_body_into(&meta.header, reader, &mut lists.request)?;
-    let timer = RequestTimer::start(&ctx, &meta, is_follower(&lists.request));
-    if let Some(follower) = follower_id(&lists.request) {
+    let follower = follower_id(&lists.request);
+    let timer = RequestTimer::start(&ctx, &meta, follower.is_some());
+    ctx.metrics.count_fetch(follower.is_some(), meta.header.version);
+    if let Some(follower) = follower {
         let request = std::mem::take(&mut lists.request);
         ctx.fetch_lists.keep(lists);
         return Ok(timer.measure(Box::pin(async move {
             let mut memory = ctx.response_memory.followers().reservation();
             let (mut response, times) =
                 follower::handle(&ctx, &meta, request, follower, &mut memory).await;
-            outcome(&ctx, &meta, &mut response, (received, times), memory)
+            outcome(&ctx, &meta, &mut response, (received, times, true), memory)
         })));
     }
     Ok(timer.measure(Box::pin(async move {
         let mut memory = consumer_memory(&ctx, &meta);
         match handle(&ctx, &meta, &mut lists, &mut memory).await {
             Ok(times) => {
-                let outcome =
-                    outcome(&ctx, &meta, &mut lists.response, (received, Some(times)), memory);
+                let outcome = outcome(
+                    &ctx,
+                    &meta,
+                    &mut lists.response,
+                    (received, Some(times), false),
+                    memory,
+                );
                 ctx.fetch_lists.keep(lists);
                 outcome
             }
-            Err(mut response) => outcome(&ctx, &meta, &mut response, (received, None), memory),
+            Err(mut response) => {
+                outcome(&ctx, &meta, &mut response, (received, None, false), memory)
+            }
         }
     })))
 }
@@ -99,7 +108,7 @@ fn outcome(
     ctx: &Broker,
     meta: &RequestContext,
     response: &mut FetchResponse,
-    (received, times): (Nanos, Option<FetchTimes>),
+    (received, times, is_follower): (Nanos, Option<FetchTimes>, bool),
     memory: Reservation,
 ) -> Outcome {
     response.throttle_time_ms = meta.peer.throttle.take_ms();
@@ -107,7 +116,7 @@ fn outcome(
     match (encode_frame(&ctx.metrics, &meta.header, response, writer), times) {
         (Ok(frame), Some(times)) => {
             let topic = meta.peer.activity.take_main_topic();
-            Outcome::Fetched(frame, FetchTrace { received, times, topic }, memory)
+            Outcome::Fetched(frame, FetchTrace { received, times, topic, is_follower }, memory)
         }
         (frame, _) => frame.map_or_else(Outcome::Close, Outcome::Response),
     }
@@ -257,8 +266,11 @@ fn count_records(
         if let Some(part) = result.as_ref().ok().filter(|part| part.bytes > 0) {
             let records = u64::try_from(part.next_offset - item.offset).unwrap_or_default();
             sent = SentRecords { records, bytes: part.bytes as u64 };
-            metrics.count_sent_records(topic, sent);
         }
+        metrics.update_topic(topic, |it| {
+            it.count_read(matches!(result, Err(ReadError::Corrupt)));
+            it.sent.add(sent);
+        });
         let is_new = previous.replace(topic) != Some(topic);
         if let Some(tally) = tally.filter(|_| is_new || sent.bytes > 0 || result.is_err()) {
             tally.add(topic, sent, result.as_ref().err().map_or(0, |it| it.error_code().code()));

@@ -284,6 +284,7 @@ pub fn dispatch(
     let api = context.header.api;
     if api != ApiKey::MillraceConsole && !matches!(node, Service::BeforeQuorum(..)) {
         node.metrics.count_request(api, node.client.stats());
+        node.metrics.count_version(api, context.header.version);
         tracing::debug!(target: REQUESTS, %api, version = context.version(), bytes, client = %context, "request");
     }
     match node {

@@ -314,7 +314,12 @@ fn respond(
             PartitionOutcome::Sent(index, _) => {
                 match results.next().expect("one result for each batch") {
                     Ok(appended) => success_response(index, appended),
-                    Err(error) => append_error(index, error),
+                    Err(error) => {
+                        if let Some(id) = outcome.known_id {
+                            ctx.metrics.count_append_error(id, error.error_code());
+                        }
+                        append_error(index, error)
+                    }
                 }
             }
         }));

@@ -85,6 +85,7 @@ impl QuorumController {
         if Arc::ptr_eq(&before.0, &image) && before.1 == inherited {
             return;
         }
+        self.report.gauges.count_unclean_elections(&before.0, &image);
         // The controller authorizes the requests that brokers forward.
         if let Some(refusal) = support::access_refusal(&image).filter(|_| !self.has_authorizer) {
             let _was_suspended = self.client.signals().suspension.replace(true);
@@ -115,7 +116,7 @@ impl QuorumController {
         let (env, mut status) = (self.client.env(), QuorumStatus::default());
         loop {
             status = self.quorum.changed(&status).await;
-            self.report.count(&self.quorum.image());
+            self.report.gauges.count(&self.quorum.image());
             env.sleep_until(env.now().plus_ms(COUNT_INTERVAL_MS)).await;
         }
     }

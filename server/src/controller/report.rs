@@ -17,6 +17,10 @@ impl Gauge {
         self.0.load(Ordering::Relaxed)
     }
 
+    fn add(&self, count: i64) {
+        self.0.fetch_add(count, Ordering::Relaxed);
+    }
+
     fn set(&self, value: impl TryInto<i64>) {
         self.0.store(value.try_into().unwrap_or(i64::MAX), Ordering::Relaxed);
     }
@@ -38,6 +42,48 @@ pub struct ControllerGauges {
     pub fenced_brokers: Gauge,
     pub active_brokers: Gauge,
     pub offline_partitions: Gauge,
+    pub topics: Gauge,
+    pub partitions: Gauge,
+    pub imbalanced_partitions: Gauge,
+    pub unclean_elections: Gauge,
+    pub appended_records: Gauge,
+    pub fetched_records: Gauge,
+    role: Gauge,
+}
+
+impl ControllerGauges {
+    /// A single node is always its own active controller, and has no other replica to elect.
+    pub(crate) fn of_single_node(image: &MetadataImage) -> Self {
+        let gauges = Self::default();
+        gauges.active.set(1);
+        gauges.count(image);
+        gauges
+    }
+
+    pub(super) fn count(&self, image: &MetadataImage) {
+        let brokers = &image.cluster.brokers;
+        let fenced = brokers.values().filter(|broker| broker.fenced).count();
+        self.fenced_brokers.set(fenced);
+        self.active_brokers.set(brokers.len() - fenced);
+        self.topics.set(image.topics.len());
+        self.partitions.set(image.topics.partition_count());
+        let partitions = || image.topics.iter().flat_map(|topic| topic.partitions.iter());
+        self.offline_partitions.set(partitions().filter(|it| it.leader < 0).count());
+        self.imbalanced_partitions
+            .set(partitions().filter(|it| it.leader != it.preferred_leader()).count());
+    }
+
+    /// A new leader is recovering until it has heard of its election, so the active controller misses none.
+    pub(super) fn count_unclean_elections(&self, before: &MetadataImage, after: &MetadataImage) {
+        for topic in after.topics.changed_since(&before.topics) {
+            let Some(old) = before.topics.by_id(topic.id) else { continue };
+            let pairs = old.partitions.iter().zip(&topic.partitions);
+            let elected = pairs.filter(|(old, new)| {
+                new.leader_recovering && new.leader >= 0 && new.leader != old.leader
+            });
+            self.unclean_elections.add(elected.count() as i64);
+        }
+    }
 }
 
 /// What other threads know about the controller.
@@ -116,6 +162,16 @@ impl ControllerReport {
         gauges.leader_id.set(status.leader_id.unwrap_or(-1));
         gauges.epoch.set(status.epoch);
         gauges.high_watermark.set(status.high_watermark);
+        gauges.role.set(status.role as i64);
+        // The first status has the records from before the start.
+        if gauges.log_end_offset.get() > 0 {
+            let records = if status.role == Role::Leader {
+                &gauges.appended_records
+            } else {
+                &gauges.fetched_records
+            };
+            records.add((status.log_end - gauges.log_end_offset.get()).max(0));
+        }
         gauges.log_end_offset.set(status.log_end);
         gauges.voters.set(status.voters.len());
         gauges.unreachable_voters.set(status.unreachable_voters);
@@ -132,12 +188,9 @@ impl ControllerReport {
         }
     }
 
-    pub(super) fn count(&self, image: &MetadataImage) {
-        let brokers = &image.cluster.brokers;
-        let fenced = brokers.values().filter(|broker| broker.fenced).count();
-        self.gauges.fenced_brokers.set(fenced);
-        self.gauges.active_brokers.set(brokers.len() - fenced);
-        let partitions = image.topics.iter().flat_map(|topic| topic.partitions.iter());
-        self.gauges.offline_partitions.set(partitions.filter(|it| it.leader < 0).count());
+    /// The node's part in the quorum.
+    pub(crate) fn role(&self) -> Role {
+        let mut roles = [Role::Observer, Role::Follower, Role::Candidate, Role::Leader].into_iter();
+        roles.find(|role| *role as i64 == self.gauges.role.get()).unwrap_or_default()
     }
 }

@@ -54,6 +54,7 @@ pub(super) struct Cache<S> {
     sessions_max: usize,
     partitions_max: usize,
     full_until: AtomicU64,
+    evictions: AtomicUsize,
     pub partition_count: AtomicUsize,
 }
 
@@ -64,6 +65,7 @@ impl<S> Cache<S> {
             sessions_max,
             partitions_max,
             full_until: AtomicU64::new(0),
+            evictions: AtomicUsize::new(0),
             partition_count: AtomicUsize::new(0),
         }
     }
@@ -100,14 +102,14 @@ impl<S> Cache<S> {
         while self.partition_count.load(Relaxed) + partitions > self.partitions_max {
             // A client that reconnects may leave its session behind, with thousands of partitions.
             let id = least_recently_used(&slots, now, ABANDONED_MS)?;
-            evicted.push(self.take(&mut slots, id));
+            evicted.push(self.evict(&mut slots, id));
         }
         if slots.len() >= self.sessions_max {
             let Some(id) = victim(&slots, now, partitions) else {
                 self.full_until.store(now.plus_ms(FULL_MS).0, Relaxed);
                 return None;
             };
-            evicted.push(self.take(&mut slots, id));
+            evicted.push(self.evict(&mut slots, id));
         }
         let mut ids = std::iter::repeat_with(|| i32::try_from(random() >> 33).unwrap_or_default());
         let id = ids.find(|id| *id != 0 && !slots.contains_key(id))?;
@@ -128,6 +130,16 @@ impl<S> Cache<S> {
         let session = self.take(&mut lock(&self.slots), id);
         self.full_until.store(0, Relaxed);
         drop(session);
+    }
+
+    /// The number of sessions, of their partitions, and of evictions since the start.
+    pub fn counts(&self) -> [usize; 3] {
+        [lock(&self.slots).len(), self.partition_count.load(Relaxed), self.evictions.load(Relaxed)]
+    }
+
+    fn evict(&self, slots: &mut Slots<S>, id: i32) -> Option<S> {
+        self.evictions.fetch_add(1, Relaxed);
+        self.take(slots, id)
     }
 
     fn take(&self, slots: &mut Slots<S>, id: i32) -> Option<S> {

@@ -12,7 +12,7 @@ use millrace_formats::types::{Offset, ShardId, TimestampMs, TopicId};
 use super::group_counts::GroupCounts;
 use super::queue::{ShardReport, UnreadOffsets, UnreadRecords};
 use super::share_metrics::ShareView;
-use crate::metrics::SentRecords;
+use crate::metrics::{SentRecords, TopicCounters};
 use crate::protocol::ApiKey;
 
 /// A topic name and the index of a partition.
@@ -81,12 +81,8 @@ impl<'r> ClusterView<'r> {
                 partitions.insert((topic, stats.id.partition), view);
             }
         }
-        let mut errors = BTreeMap::new();
         for counters in reports.iter().map(|report| &report.inventory.counters) {
-            for (key, count) in &counters.errors {
-                *errors.entry(*key).or_default() += count;
-            }
-            for (topic, sent) in &counters.sent {
+            for (topic, TopicCounters { sent, .. }) in &counters.topics {
                 let totals = names.get(topic).and_then(|name| topics.get_mut(name));
                 let Some(totals) = totals else { continue };
                 totals.sent.records += sent.records;
@@ -121,7 +117,7 @@ impl<'r> ClusterView<'r> {
             group_counts,
             shares: ShareView::new(reports, max),
             offsets,
-            errors,
+            errors: sum_errors(reports),
             unread,
             now_ms,
             max,
@@ -187,6 +183,15 @@ impl<'r> ClusterView<'r> {
     pub(super) fn errors(&self) -> &BTreeMap<(ApiKey, i16), u64> {
         &self.errors
     }
+}
+
+/// The errors of all shards, by API and error code.
+pub(super) fn sum_errors(reports: &[ShardReport]) -> BTreeMap<(ApiKey, i16), u64> {
+    let mut errors = BTreeMap::new();
+    for (key, count) in reports.iter().flat_map(|report| &report.inventory.counters.errors) {
+        *errors.entry(*key).or_default() += count;
+    }
+    errors
 }
 
 fn committed_offsets<'r>(

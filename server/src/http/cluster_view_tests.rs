@@ -6,7 +6,7 @@ use millrace_formats::types::{Nanos, TopicPartition, Uuid};
 
 use super::super::queue::Inventory;
 use super::*;
-use crate::metrics::KeyedCounters;
+use crate::metrics::{KeyedCounters, TopicCounters};
 
 const TOPIC: TopicId = Uuid(7);
 
@@ -19,6 +19,7 @@ fn partition(partition: i32, log: Option<(Offset, Offset)>) -> PartitionStats {
         bytes: 100,
         appended_records: 5,
         appended_bytes: 50,
+        ..LogStats::default()
     });
     PartitionStats { id: TopicPartition { topic_id: TOPIC, partition }, topic: "t".into(), log }
 }
@@ -49,7 +50,14 @@ fn reports() -> Vec<ShardReport> {
     };
     let sent = |records| KeyedCounters {
         errors: [((ApiKey::Fetch, 3), 1)].into(),
-        sent: [(TOPIC, SentRecords { records, bytes: 10 * records })].into(),
+        topics: [(
+            TOPIC,
+            TopicCounters {
+                sent: SentRecords { records, bytes: 10 * records },
+                ..TopicCounters::default()
+            },
+        )]
+        .into(),
     };
     let first = Inventory {
         wall_ms: 60_000,

@@ -8,6 +8,8 @@ use millrace_coordinators::group::GroupState::{
 };
 use millrace_coordinators::group::call::GroupType;
 use millrace_coordinators::group::stats::GroupStats;
+use millrace_mbeans::Snapshot;
+use millrace_mbeans::table::{ClassicGroupBeans, GroupProtocolBeans};
 
 use super::prometheus::{Exposition, MetricType};
 
@@ -52,22 +54,37 @@ impl GroupCounts {
         other.0.iter().for_each(|(key, count)| *self.0.entry(*key).or_default() += count);
     }
 
+    fn in_state(&self, protocol: GroupType, state: GroupState) -> usize {
+        self.0.get(&(protocol.name(), state.name())).copied().unwrap_or(0)
+    }
+
+    fn total(&self, protocol: GroupType) -> usize {
+        self.0.iter().filter(|(key, _)| key.0 == protocol.name()).map(|(_, count)| count).sum()
+    }
+
+    pub(super) fn put_beans(&self, out: &mut Snapshot) {
+        for (protocol, ..) in PROTOCOLS {
+            out.put([&protocol.name()], GroupProtocolBeans { count: self.total(protocol).into() });
+        }
+        let [empty, preparing, completing, stable, dead] =
+            [Empty, PreparingRebalance, CompletingRebalance, Stable, Dead]
+                .map(|state| self.in_state(GroupType::Classic, state).into());
+        let all = self.total(GroupType::Classic).into();
+        out.put([], ClassicGroupBeans { all, empty, preparing, completing, stable, dead });
+    }
+
     /// Writes every series, also those that are zero.
     pub(super) fn put(&self, out: &mut Exposition) {
-        let count = |protocol: GroupType, state: GroupState| {
-            self.0.get(&(protocol.name(), state.name())).copied().unwrap_or(0)
-        };
         let name = "kafka_server_group_coordinator_metrics_group_count";
         let mut family =
             out.family(MetricType::Gauge, name, "Groups that this broker coordinates.");
-        for (protocol, _, _, states) in PROTOCOLS {
-            let total: usize = states.iter().map(|&state| count(protocol, state)).sum();
-            family.put(&[("protocol", &protocol.name())], total);
+        for (protocol, ..) in PROTOCOLS {
+            family.put(&[("protocol", &protocol.name())], self.total(protocol));
         }
         for (protocol, name, help, states) in PROTOCOLS {
             let mut family = out.family(MetricType::Gauge, name, help);
             for &state in states {
-                family.put(&[("state", &state.name())], count(protocol, state));
+                family.put(&[("state", &state.name())], self.in_state(protocol, state));
             }
         }
     }

@@ -5,6 +5,7 @@ use std::fmt::Display;
 use millrace_engine::shard::CommitStrategy;
 use millrace_engine::shard::stats::ReplicationStats;
 use millrace_io::ring::uses_buffered_files;
+use rustix::process::{Resource, getrlimit};
 
 use super::AdminState;
 use super::authentication_metrics::put_authentications;
@@ -33,7 +34,7 @@ pub(super) fn exposition(
     broker: &AdminState,
     reports: &[ShardReport],
     view: &ClusterView<'_>,
-) -> String {
+) -> Exposition {
     let mut out = Exposition::default();
     put_broker(&mut out, broker);
     put_counters(&mut out, &broker.counters);
@@ -60,17 +61,17 @@ pub(super) fn exposition(
     for (old, new) in deprecated::aliases(Place::Metric) {
         out.copy_family(new, old, &deprecated::warning((old, new)));
     }
-    out.finish()
+    out
 }
 
 /// The metrics of a process with a controller, but without a running broker.
-pub(super) fn controller_exposition(node: &AdminState) -> String {
+pub(super) fn controller_exposition(node: &AdminState) -> Exposition {
     let mut out = Exposition::default();
     put_broker(&mut out, node);
     put_counters(&mut out, &node.counters);
     put_authentications(&mut out, &node.counters);
     put_certificates(&mut out, &node.config.tls);
-    out.finish()
+    out
 }
 
 fn put_broker(out: &mut Exposition, broker: &AdminState) {
@@ -100,6 +101,10 @@ fn put_broker(out: &mut Exposition, broker: &AdminState) {
     if let Some(controller) = broker.controller.get() {
         put_controller(out, &controller.gauges);
     }
+    put_process(out);
+}
+
+pub(super) fn put_process(out: &mut Exposition) {
     let ProcessStats { cpu_s, start_s, resident_bytes, threads, open_fds } =
         ProcessStats::current();
     let mut put = |kind, name, help: &str, value: Option<f64>| {
@@ -116,6 +121,8 @@ fn put_broker(out: &mut Exposition, broker: &AdminState) {
     put(MetricType::Gauge, "process_resident_memory_bytes", help, whole(resident_bytes));
     put(MetricType::Gauge, "process_threads", "Threads.", whole(threads));
     put(MetricType::Gauge, "process_open_fds", "Open file descriptors.", whole(open_fds));
+    let max_fds = whole(getrlimit(Resource::Nofile).current);
+    put(MetricType::Gauge, "process_max_fds", "The limit of open file descriptors.", max_fds);
 }
 
 fn put_group_memory(out: &mut Exposition, broker: &AdminState, reports: &[ShardReport]) {

@@ -10,6 +10,7 @@ mod controller_metrics;
 mod group_counts;
 mod health;
 mod kafka_metrics;
+mod mbeans;
 mod metrics;
 mod node_report;
 mod process;
@@ -41,7 +42,9 @@ use millrace_config::limits::LISTEN_BACKLOG;
 use millrace_engine::boot::BrokerSignals;
 use millrace_formats::types::ShardId;
 use millrace_io::backend::Backend;
+use millrace_mbeans::exporter::Agent;
 use queue::AdminQueue;
+use routes::exporter::ExporterPort;
 use tokio::sync::oneshot;
 
 use crate::controller::report::ControllerReport;
@@ -218,8 +221,10 @@ impl AdminListener {
         let Some(AdminConfig { bind, is_explicit, remote_access }) = config else {
             return Ok(None);
         };
-        match listen((&bind.host, bind.port), *remote_access) {
-            Ok(port) => Ok(Some(port)),
+        match listen((&bind.host, bind.port)) {
+            Ok((listener, address)) => {
+                Ok(Some(Self { listener, address, remote_access: *remote_access }))
+            }
             Err(source) if *is_explicit => Err(AdminError { address: bind.to_string(), source }),
             Err(error) => {
                 tracing::warn!(
@@ -237,22 +242,35 @@ impl AdminListener {
     /// If the thread cannot be started.
     pub fn serve(self, broker: Arc<AdminState>) -> io::Result<AdminServer> {
         tracing::info!("admin port at {}://{}", scheme(&broker.config), self.address);
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let (end, ended) = oneshot::channel::<()>();
-        let thread = thread::Builder::new().name("admin".to_owned()).spawn(move || {
-            if let Err(error) = runtime.block_on(routes::serve(self, broker, ended)) {
-                tracing::error!(%error, "the admin port has failed");
-            }
-        })?;
+        let thread = spawn_port("admin", || routes::serve(self, broker, ended))?;
         Ok(AdminServer { shutdown: Some(end), thread: Some(thread) })
     }
+}
+
+/// Serves the port of a JMX exporter. The process does not wait for its thread, because a scrape can take long.
+pub(crate) fn serve_exporter(agent: Agent, node: Arc<AdminState>) -> Result<(), String> {
+    let port = ExporterPort::open(agent, node)?;
+    spawn_port("exporter", || port.serve()).map(drop).map_err(|error| error.to_string())
+}
+
+fn spawn_port<F: Future<Output = io::Result<()>>>(
+    name: &'static str,
+    serve: impl FnOnce() -> F + Send + 'static,
+) -> io::Result<JoinHandle<()>> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    thread::Builder::new().name(name.to_owned()).spawn(move || {
+        if let Err(error) = runtime.block_on(serve()) {
+            tracing::error!(%error, "the {name} port has failed");
+        }
+    })
 }
 
 fn scheme(config: &BrokerConfig) -> &'static str {
     if config.tls.contexts.contains_key(TLS_NAME) { "https" } else { "http" }
 }
 
-fn listen(address: (&String, u16), remote_access: RemoteAccess) -> io::Result<AdminListener> {
+fn listen(address: (&String, u16)) -> io::Result<(TcpListener, SocketAddr)> {
     let found: Vec<SocketAddr> = (address.0.as_str(), address.1).to_socket_addrs()?.collect();
     // Prefer IPv4 for names with addresses of both kinds, as for listeners.
     let preferred = found.iter().find(|address| address.is_ipv4()).or(found.first());
@@ -261,7 +279,7 @@ fn listen(address: (&String, u16), remote_access: RemoteAccess) -> io::Result<Ad
     // If the backlog is full, the kernel ignores a probe, which tries again only after a second.
     rustix::net::listen(&listener, LISTEN_BACKLOG.cast_signed())?;
     listener.set_nonblocking(true)?;
-    Ok(AdminListener { address: listener.local_addr()?, listener, remote_access })
+    listener.local_addr().map(|address| (listener, address))
 }
 
 /// The running server of the admin port. Dropping it closes the port.

@@ -1,5 +1,6 @@
 //! Statistics of this process from `/proc`.
 
+use std::collections::BTreeMap;
 use std::fs;
 
 use millrace_formats::proc_file::{named_field, stat_field};
@@ -44,6 +45,28 @@ impl ProcessStats {
             open_fds: None,
         }
     }
+}
+
+/// The bytes that the process has read from disks, and written to them.
+pub(super) fn disk_bytes() -> [Option<u64>; 2] {
+    let text = fs::read_to_string("/proc/self/io").unwrap_or_default();
+    ["read_bytes:", "write_bytes:"].map(|name| named_field(&text, name))
+}
+
+/// How long the threads whose name has this start have run or waited for a core, on average.
+pub(super) fn mean_busy_ns(name_start: &str) -> Option<u64> {
+    let mut by_name = BTreeMap::new();
+    for thread in fs::read_dir("/proc/self/task").ok()?.flatten() {
+        let read = |file| fs::read_to_string(thread.path().join(file)).ok();
+        // A helper thread can have the name of its parent, which is listed first.
+        if let Some(name) =
+            read("comm").filter(|it| it.starts_with(name_start) && !by_name.contains_key(it))
+        {
+            let times = read("schedstat")?;
+            by_name.insert(name, times.split(' ').take(2).flat_map(str::parse::<u64>).sum::<u64>());
+        }
+    }
+    by_name.values().sum::<u64>().checked_div(by_name.len() as u64).filter(|ns| *ns > 0)
 }
 
 #[cfg(test)]

@@ -1,12 +1,15 @@
 //! Prometheus' text format, version 0.0.4: families of samples with labels.
 
-use std::fmt::{self, Display};
+use std::fmt::Display;
 
-use millrace_formats::text::escape::is_unprintable;
+use millrace_mbeans::text::{push_labels, push_value};
 
 /// The text of a response, built family by family.
 #[derive(Debug, Default)]
-pub(super) struct Exposition(String);
+pub(super) struct Exposition {
+    text: String,
+    names: Vec<&'static str>,
+}
 
 /// The type of a family.
 #[derive(Debug, Clone, Copy)]
@@ -41,22 +44,28 @@ impl Exposition {
         name: &'static str,
         help: &str,
     ) -> MetricFamily<'_> {
-        let text = &mut self.0;
+        self.names.push(name);
+        let text = &mut self.text;
         text.push_str(&format!("# HELP {name} {help}\n# TYPE {name} {}\n", kind.name()));
         MetricFamily { text, name }
     }
 
     /// Repeats a family that has been written, under another name.
     pub(super) fn copy_family(&mut self, name: &str, copy: &str, help: &str) {
-        let Some(start) = self.0.find(&format!("\n# TYPE {name} ")) else { return };
-        let lines = self.0[start + 1..].split_inclusive('\n');
+        let Some(start) = self.text.find(&format!("\n# TYPE {name} ")) else { return };
+        let lines = self.text[start + 1..].split_inclusive('\n');
         let lines = lines.take_while(|line| !line.starts_with("# HELP "));
         let family: String = lines.map(|line| line.replacen(name, copy, 1)).collect();
-        self.0.push_str(&format!("# HELP {copy} {help}\n{family}"));
+        self.text.push_str(&format!("# HELP {copy} {help}\n{family}"));
+    }
+
+    /// The families so far.
+    pub(super) fn names(&self) -> &[&'static str] {
+        &self.names
     }
 
     pub(super) fn finish(self) -> String {
-        self.0
+        self.text
     }
 }
 
@@ -74,42 +83,9 @@ impl MetricFamily<'_> {
     ) {
         self.text.push_str(self.name);
         self.text.push_str(suffix);
-        for (index, (name, label)) in labels.iter().enumerate() {
-            self.text.push(if index == 0 { '{' } else { ',' });
-            self.text.push_str(name);
-            self.text.push_str("=\"");
-            write_text(&mut Escaped(self.text), label);
-            self.text.push('"');
-        }
-        self.text.push_str(if labels.is_empty() { " " } else { "} " });
-        write_text(self.text, &value);
-        self.text.push('\n');
+        push_labels(self.text, labels);
+        push_value(self.text, &value);
     }
-}
-
-/// Escapes the characters that end a label. The format has no notation for other unprintable characters, so the label's value
-/// has them as `\u{1b}`.
-struct Escaped<'t>(&'t mut String);
-
-impl fmt::Write for Escaped<'_> {
-    fn write_str(&mut self, text: &str) -> fmt::Result {
-        for (at, c) in text.char_indices() {
-            match c {
-                // Prometheus rejects duplicate series, so a name that looks like an escaped one needs a label of its own.
-                '\\' if text[at..].starts_with(r"\u{") => self.0.push_str(r"\\u{5c}"),
-                '\\' => self.0.push_str(r"\\"),
-                '"' => self.0.push_str("\\\""),
-                '\n' => self.0.push_str(r"\n"),
-                _ if is_unprintable(c) => write!(self.0, "\\{}", c.escape_unicode())?,
-                _ => self.0.push(c),
-            }
-        }
-        Ok(())
-    }
-}
-
-fn write_text(target: &mut impl fmt::Write, value: &dyn Display) {
-    write!(target, "{value}").expect("writing to a string cannot fail");
 }
 
 #[cfg(test)]

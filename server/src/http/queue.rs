@@ -25,6 +25,8 @@ use super::share_metrics::ShareInventory;
 use crate::api::Broker;
 use crate::limits::{ADMIN_QUEUE_MAX, ADMIN_SHARD_TIMEOUT_MS};
 use crate::metrics::KeyedCounters;
+use crate::metrics::sockets::SocketCounts;
+use crate::stages::phases::RequestPhases;
 use crate::stages::{FetchHistograms, ProduceHistograms, SlowProduce};
 
 #[derive(Debug)]
@@ -77,6 +79,14 @@ pub struct ShardReport {
     pub slowest: Vec<SlowProduce>,
     /// Latency of Fetch requests by stage.
     pub fetch: Box<FetchHistograms>,
+    /// The times of all requests in Kafka's phases.
+    pub phases: RequestPhases,
+    /// Its connections.
+    pub sockets: SocketCounts,
+    /// The fetch sessions of all shards, their partitions, and the evictions.
+    pub fetch_sessions: [usize; 3],
+    /// The metadata that it has applied.
+    pub image: Arc<MetadataImage>,
     /// Counters of the engine.
     pub stats: ShardStats,
     /// `millrace.retention.suspended`.
@@ -223,6 +233,10 @@ async fn report(ctx: &Broker, content: ReportContent) -> ShardReport {
         histograms: Box::new(stages.produce.clone()),
         fetch: Box::new(stages.fetch.clone()),
         slowest: slowest_since.map_or_else(Vec::new, |at| stages.slowest.since(at)),
+        phases: stages.phases.clone(),
+        sockets: ctx.metrics.sockets.counts(),
+        fetch_sessions: ctx.fetch_sessions.counts(),
+        image: ctx.image(),
         stats,
         is_retention_suspended: BrokerOverrides::of(&ctx.image().configs, ctx.node_id())
             .suspends_retention(),

@@ -1,7 +1,9 @@
 //! The HTTP server of the admin port: connections, routes and responses.
 
+mod bean_page;
 mod connections;
 mod console;
+pub(super) mod exporter;
 mod login;
 
 use std::convert::Infallible;
@@ -22,17 +24,20 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use millrace_config::admin::{ADMIN_REMOTE_ACCESS, RemoteAccess, TLS_NAME};
 use millrace_formats::text::escape::escape_utf16;
+use millrace_mbeans::Dialect;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
+use self::bean_page::{BeanPage, SharedPage};
 use self::connections::{Connections, Protection};
 use super::cluster_view::ClusterView;
 use super::console::Ends;
 use super::health::{Health, lagging_replicas};
-use super::metrics::{controller_exposition, exposition};
+use super::metrics::{controller_exposition, exposition, put_process};
+use super::prometheus::Exposition;
 use super::queue::{ReportContent, ShardReport, ShardUnresponsive};
 use super::stages::{StagesResponse, parse_since};
 use super::{AdminListener, AdminState, RunningBroker};
@@ -49,6 +54,8 @@ const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 const JSON: &str = "application/json";
 /// The query parameter of `/metrics` that selects the deprecated values of the label `stage`.
 const DEPRECATED_STAGES: &str = "stage_names=deprecated";
+/// The query parameter of `/metrics` that selects only what the JMX exporter would serve.
+const ONLY_JMX: &str = "only=jmx";
 /// The query parameter of `/readyz` that also requires the replicas of the broker to be in sync.
 const IN_SYNC: &str = "replicas=in-sync";
 
@@ -62,9 +69,10 @@ pub(super) async fn serve(
     let listener = TcpListener::from_std(listener)?;
     let is_public = remote_access == RemoteAccess::All && !address.ip().is_loopback();
     let tls = broker.config.tls.contexts.get(TLS_NAME).cloned();
+    let page = SharedPage::new(BeanPage::new(Dialect::Strimzi).into());
     // The checks apply to all paths, except for the routes that are added after them.
     let mut router = Router::new()
-        .route("/metrics", get(metrics))
+        .route("/metrics", get(metrics).layer(Extension(page)))
         .route("/v1/stages", get(stages))
         .fallback(not_found)
         .layer(from_fn(connections::protect))
@@ -252,10 +260,26 @@ fn probe_response(is_good: bool, health: &Health) -> Response {
     plain_text(status, &health.message())
 }
 
-async fn metrics(State(broker): State<Arc<AdminState>>, uri: Uri) -> Response {
+fn metrics_response(page: Result<String, ShardUnresponsive>) -> Response {
+    match page {
+        Ok(text) => ([(header::CONTENT_TYPE, PROMETHEUS_TEXT)], text).into_response(),
+        Err(silent) => plain_text(StatusCode::SERVICE_UNAVAILABLE, &silent.to_string()),
+    }
+}
+
+async fn metrics(
+    State(broker): State<Arc<AdminState>>,
+    Extension(page): Extension<SharedPage>,
+    uri: Uri,
+) -> Response {
+    let mut page = page.lock().await;
+    if has_parameter(&uri, ONLY_JMX) {
+        let mut out = Exposition::default();
+        put_process(&mut out);
+        return metrics_response(page.scrape(&broker, out).await);
+    }
     if broker.controller.get().is_some() && broker.running.get().is_none() {
-        return ([(header::CONTENT_TYPE, PROMETHEUS_TEXT)], controller_exposition(&broker))
-            .into_response();
+        return metrics_response(Ok(page.render(&broker, &[], controller_exposition(&broker))));
     }
     let groups_max = broker.config.millrace.metrics_partitions_max;
     let content = ReportContent::Inventory { groups_max };
@@ -269,14 +293,14 @@ async fn metrics(State(broker): State<Arc<AdminState>>, uri: Uri) -> Response {
         Err(silent) => return plain_text(StatusCode::SERVICE_UNAVAILABLE, &silent.to_string()),
     }
     broker.note_truncation(view.is_truncated());
-    let mut text = exposition(&broker, &reports, &view);
+    let mut text = page.render(&broker, &reports, exposition(&broker, &reports, &view));
     // Series under both names would count twice in sums over the stages, so the scraper has to choose.
     if has_parameter(&uri, DEPRECATED_STAGES) {
         for (old, new) in deprecated::aliases(Place::StageLabel) {
             text = text.replace(&format!(",stage=\"{new}\""), &format!(",stage=\"{old}\""));
         }
     }
-    ([(header::CONTENT_TYPE, PROMETHEUS_TEXT)], text).into_response()
+    metrics_response(Ok(text))
 }
 
 async fn stages(State(broker): State<Arc<AdminState>>, uri: Uri) -> Response {

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use millrace_tiering::stats::{PartitionStats, TieringStats};
+use millrace_mbeans::table::{TieredTopicBeans, TieringBeans};
+use millrace_mbeans::{Reading, Snapshot};
+use millrace_tiering::stats::{PartitionStats, TieringStats, Transfers};
 
 use super::prometheus::MetricType::{Counter, Gauge};
 use super::prometheus::{Exposition, MetricType};
@@ -78,12 +80,7 @@ pub(super) fn put_tiering(out: &mut Exposition, reports: &[ShardReport], topics_
     for (kind, name, help, read) in OF_BROKER {
         out.family(*kind, name, help).put(&[], read(stats));
     }
-    let mut topics = BTreeMap::<&str, Vec<PartitionStats>>::new();
-    for local in reports.iter().flat_map(|it| &it.inventory.partitions).flatten() {
-        if let Some(remote) = stats.partitions.get(&local.id) {
-            topics.entry(&local.topic).or_default().push(*remote);
-        }
-    }
+    let topics = by_topic(reports, stats);
     for (kind, name, help, read) in OF_TOPIC {
         let mut family = out.family(*kind, name, help);
         for (topic, partitions) in topics.iter().take(topics_max) {
@@ -91,4 +88,50 @@ pub(super) fn put_tiering(out: &mut Exposition, reports: &[ShardReport], topics_
                 .put(&[("topic", topic)], partitions.iter().map(read).fold(0, u64::saturating_add));
         }
     }
+}
+
+pub(super) fn put_tiering_beans(out: &mut Snapshot, reports: &[ShardReport], topics_max: usize) {
+    let Some(stats) = reports.iter().find_map(|it| it.inventory.tiering.as_ref()) else { return };
+    let read = |it: Transfers| [it.count + it.errors, it.bytes, it.errors].map(Reading::from);
+    let [uploads, upload_bytes, upload_errors] = read(stats.uploads);
+    let [reads, read_bytes, read_errors] = read(stats.reads);
+    let [deletions, _, deletion_errors] = read(stats.deletions);
+    out.put(
+        [],
+        TieringBeans {
+            uploads,
+            upload_bytes,
+            upload_errors,
+            reads,
+            read_bytes,
+            read_errors,
+            deletions,
+            deletion_errors,
+        },
+    );
+    for (topic, partitions) in by_topic(reports, stats).iter().take(topics_max) {
+        let sum = |read: fn(&PartitionStats) -> u64| {
+            partitions.iter().map(read).fold(0, u64::saturating_add).into()
+        };
+        let beans = TieredTopicBeans {
+            remote_bytes: sum(|it| it.remote_bytes),
+            remote_segments: sum(|it| it.remote_segments),
+            pending_bytes: sum(|it| it.pending_bytes),
+            pending_segments: sum(|it| it.pending_segments),
+        };
+        out.put([topic], beans);
+    }
+}
+
+fn by_topic<'r>(
+    reports: &'r [ShardReport],
+    stats: &TieringStats,
+) -> BTreeMap<&'r str, Vec<PartitionStats>> {
+    let mut topics = BTreeMap::<&str, Vec<PartitionStats>>::new();
+    for local in reports.iter().flat_map(|it| &it.inventory.partitions).flatten() {
+        if let Some(remote) = stats.partitions.get(&local.id) {
+            topics.entry(&local.topic).or_default().push(*remote);
+        }
+    }
+    topics
 }

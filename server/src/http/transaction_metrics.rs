@@ -34,9 +34,12 @@ pub(super) fn put_transactions(out: &mut Exposition, reports: &[ShardReport], ti
     let help =
         "Partitions with a transaction that is 5 minutes older than transaction.max.timeout.ms.";
     put("kafka_server_replicamanager_partitionswithlatetransactionscount", help, &|r| {
-        let is_late = |age_ms: &i64| *age_ms > timeout_ms_max + LATE_AFTER_TIMEOUT_MS;
-        ages_in_partitions(r).filter(is_late).count() as f64
+        late_partitions(r, timeout_ms_max) as f64
     });
+}
+
+pub(super) fn late_partitions(report: &ShardReport, timeout_ms_max: i64) -> usize {
+    ages_in_partitions(report).filter(|ms| *ms > timeout_ms_max + LATE_AFTER_TIMEOUT_MS).count()
 }
 
 fn age_ms(report: &ShardReport, start_ms: TimestampMs) -> i64 {

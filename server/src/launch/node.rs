@@ -16,6 +16,7 @@ use millrace_store::StoreClient;
 use sd_notify::NotifyState;
 
 use super::controller_thread::ControllerThread;
+use super::exporter::Exporters;
 use super::promotion::Promotion;
 use super::shutdown_deadline::Step;
 use super::start_progress::StartProgress;
@@ -74,6 +75,7 @@ pub(super) fn serve(
     termination.exit_at_once(false);
     let console_port = admin_port.as_ref().filter(|_| config.console.is_enabled);
     let console_port = console_port.map(|port| (port, descriptors.take_for_console()));
+    let exporters = Exporters::detect(&mut descriptors, [&addresses, &controller_addresses]);
     let (mut server, reports) =
         ServerTemplate::new(Arc::clone(config), addresses, descriptors.connections);
     let controller = ControllerTemplate::new(
@@ -101,6 +103,7 @@ pub(super) fn serve(
     }
     let admin = admin_port.map(|port| port.serve(Arc::clone(&admin_state))).transpose();
     let admin = admin.map_err(engine_error)?;
+    exporters.serve(&admin_state);
     let [of_broker, of_controller] = &*locks;
     let all_locks = [of_broker.files(), of_controller.files()].concat();
     let thread =

@@ -91,6 +91,13 @@ impl Descriptors {
         taken as usize
     }
 
+    /// Sets descriptors aside for the ports of JMX exporters. A low limit must not keep the node from starting.
+    pub(super) fn take_for_exporters(&mut self, ports: usize) {
+        let needed = u32::try_from(ports * (4 + ADMIN_CONNECTIONS_MAX)).unwrap_or(u32::MAX);
+        let larger = (&mut self.connections).max(&mut self.controller_connections);
+        *larger -= needed.min(*larger / 4);
+    }
+
     /// Files get what they can use, but at most half unless the shards need more. Each shard has `listeners` sockets, and may open
     /// `outgoing` more. These are only reserved if enough is left.
     fn divide(

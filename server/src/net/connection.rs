@@ -27,6 +27,8 @@ use crate::limits::{
 };
 use crate::memory_budget::{MemoryBudget, Reservation, ResponseMemory};
 use crate::metrics::AuthenticationResult;
+use crate::protocol::ApiKey;
+use crate::stages::phases::{OtherRequest, Sends};
 use crate::stages::{CompletedRequest, QueueClock};
 
 /// An established connection.
@@ -43,6 +45,8 @@ pub struct Connection<S> {
     /// When bytes were last received or sent.
     last_progress: Cell<Nanos>,
     queue_clock: QueueClock,
+    /// Such a request is the only one in progress.
+    other_request: Cell<Option<OtherRequest>>,
     is_sending: Cell<bool>,
     is_paused: Cell<bool>,
     /// The response with records that is being sent.
@@ -83,6 +87,7 @@ impl<S: StreamSocket> Connection<S> {
             progress: Event::default(),
             last_progress: Cell::new(now),
             queue_clock: QueueClock::default(),
+            other_request: Cell::new(None),
             is_sending: Cell::new(false),
             is_paused: Cell::new(false),
             in_flight: RefCell::default(),
@@ -195,6 +200,17 @@ impl<S: StreamSocket> Connection<S> {
                     None => {}
                 }
                 let queued_since = self.queue_clock.queued_since();
+                if !is_pipelined
+                    && let Some(key) = api_key
+                    && let Some(api) = ApiKey::from_code(i16::from_be_bytes(key))
+                    && !matches!(api, ApiKey::Fetch | ApiKey::MillraceConsole)
+                {
+                    self.other_request.set(Some(OtherRequest {
+                        api,
+                        received: queued_since,
+                        started: self.now(),
+                    }));
+                }
                 let response = api::dispatch(&self.node, &self.peer, frame, queued_since)?;
                 let response = frame_memory.lend(response);
                 self.session.borrow_mut().push(response, bytes, is_pipelined);
@@ -301,8 +317,25 @@ impl<S: StreamSocket> Connection<S> {
         }
     }
 
+    fn record_sent(
+        &self,
+        completed: &[CompletedRequest],
+        other: Option<OtherRequest>,
+        sends: &Sends,
+    ) {
+        let Some(broker) = self.node.broker() else { return };
+        let mut stages = broker.stages.borrow_mut();
+        for request in completed {
+            stages.record_sent(request, sends);
+        }
+        if let Some(request) = other {
+            stages.phases.record_other(request, sends);
+        }
+    }
+
     /// Polls requests and sends their responses, several at once if they are ready.
     async fn send(&self) -> CloseReason {
+        let mut sends = Sends::default();
         loop {
             let responses =
                 poll_fn(|cx| self.session.borrow_mut().poll_responses(cx, SEND_BYTES)).await;
@@ -321,13 +354,17 @@ impl<S: StreamSocket> Connection<S> {
                     self.in_flight.replace(Some(InFlightResponse { started: now, memory }));
                     self.send_started.raise();
                 }
+                let (other, _sending) =
+                    (self.other_request.take(), self.node.metrics.sockets.sending.clone());
                 match self.stream.send(responses.parts).await {
                     Ok(list) => self.node.frame_buffers.keep_list(list),
                     Err(error) => return CloseReason::Io(error),
                 }
                 self.in_flight.take();
-                self.last_progress.set(self.now());
+                sends = Sends { previous: sends.current, current: now..self.now() };
+                self.last_progress.set(sends.current.end);
                 self.node.metrics.count_sent(responses.bytes);
+                self.record_sent(&responses.completed, other, &sends);
             }
             self.is_sending.set(false);
             self.progress.raise();

@@ -133,6 +133,7 @@ impl<S: StreamSocket> Connection<S> {
         FrameNeed { bytes, frame_bytes, received_bytes, api_key }: FrameNeed,
         is_oversize: bool,
     ) -> Result<(), CloseReason> {
+        let _waiting = self.node.metrics.sockets.waiting.clone();
         let (budgets, main) = (&self.node.frame_budgets, memory.main.budget().clone());
         let usual = async {
             let may_grow = bytes < frame_bytes && bytes <= budgets.growing.max();

@@ -303,6 +303,7 @@ impl Acceptor {
                 );
             }
             env.sleep_until(env.now().plus_ms(ACCEPT_PAUSE_MS)).await;
+            self.node.metrics.sockets.update(listener, |it| it.blocked_ms += ACCEPT_PAUSE_MS);
         }
     }
 
@@ -354,6 +355,7 @@ impl Acceptor {
             tracing::debug!(%error, "cannot configure the socket of a new connection");
             return;
         }
+        self.node.metrics.connection_opened(listener);
         let (acceptor, listener) = (Rc::clone(self), Rc::clone(listener));
         let has_sasl = self.node.config.sasl.listeners.contains_key(&*listener);
         let state = move |principal| {
@@ -361,7 +363,6 @@ impl Acceptor {
             Established { peer, permit, received: BytesMut::new() }
         };
         let env = self.node.client.env();
-        self.node.metrics.connection_opened();
         // Each transport has its own kind of task, so plaintext does not pay for TLS.
         match tls {
             None => env.spawn(async move {
@@ -401,7 +402,7 @@ impl Acceptor {
     }
 
     fn record_end(&self, peer: &Peer, reason: &CloseReason) {
-        self.node.metrics.connection_closed();
+        self.node.metrics.connection_closed(&peer.listener);
         if reason.is_error() {
             self.node.metrics.connection_failed();
         }

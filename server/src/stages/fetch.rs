@@ -17,6 +17,8 @@ pub struct FetchTrace {
     pub times: FetchTimes,
     /// Its main topic, if the console records it.
     pub topic: Option<MainTopic>,
+    /// Whether another broker has sent it.
+    pub is_follower: bool,
 }
 
 impl FetchTrace {
@@ -87,7 +89,7 @@ mod tests {
     fn trace(begun: u64, waited_ns: Option<u64>, read: u64, is_cold: bool) -> FetchTrace {
         let times =
             FetchTimes { started: Nanos(begun), waited_ns, read_finished: Nanos(read), is_cold };
-        FetchTrace { received: Nanos(100), times, topic: None }
+        FetchTrace { received: Nanos(100), times, topic: None, is_follower: false }
     }
 
     #[test]

@@ -95,6 +95,34 @@ impl Histogram {
     }
 }
 
+/// How many buckets of a [`Histogram`] form one of a [`CoarseHistogram`].
+const COARSENESS: usize = 4;
+
+/// A smaller histogram. The middle of a bucket differs from its durations by at most 1/16.
+#[derive(Debug, Clone)]
+pub struct CoarseHistogram([u64; BUCKETS / COARSENESS]);
+
+impl Default for CoarseHistogram {
+    fn default() -> Self {
+        Self([0; _])
+    }
+}
+
+impl CoarseHistogram {
+    pub(super) fn record(&mut self, ns: u64, count: u64) {
+        self.0[bucket_index(ns) / COARSENESS] += count;
+    }
+
+    pub(super) fn merge(&mut self, other: &Self) {
+        self.0.iter_mut().zip(&other.0).for_each(|(count, more)| *count += more);
+    }
+
+    /// All buckets: the duration in the middle in nanoseconds, and the count.
+    pub fn buckets(&self) -> impl Iterator<Item = (u64, u64)> {
+        (COARSENESS / 2 - 1..BUCKETS).step_by(COARSENESS).map(upper_bound_ns).zip(self.0)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -23,6 +23,7 @@ pub use usage::{Batch, Role, Slowest, Usage};
 
 use crate::api::{Peer, RequestContext};
 use crate::metrics::SentRecords;
+use crate::metrics::sockets::Census;
 use crate::stages::{CompletedRequest, MainTopic};
 
 /// Of all shards together, unless that leaves one fewer than the minimum. A client takes one row, and one for each topic, denial and throttle.
@@ -49,6 +50,8 @@ pub fn truncated(text: &str) -> &str {
 pub struct ConnectionActivity {
     /// Its name and version.
     software: RefCell<[Box<str>; 2]>,
+    /// Counts the connection in the metrics of its software.
+    pub(super) software_census: RefCell<Option<Census>>,
     entry: RefCell<Weak<Entry>>,
     refused_until: Cell<Nanos>,
     main_topic: Cell<Option<MainTopic>>,

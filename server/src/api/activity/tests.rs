@@ -35,7 +35,12 @@ fn fetch(activity: &Activity, context: &RequestContext, now: Nanos, read_ns: u64
     }
     let read_finished = Nanos(now.0 + 500 + read_ns);
     let times = FetchTimes { started: now, waited_ns: Some(500), read_finished, is_cold: true };
-    let trace = FetchTrace { received: now, times, topic: context.peer.activity.take_main_topic() };
+    let trace = FetchTrace {
+        received: now,
+        times,
+        topic: context.peer.activity.take_main_topic(),
+        is_follower: false,
+    };
     record_response(&context.peer, &CompletedRequest::Fetch(trace), read_finished);
 }
 

@@ -25,6 +25,7 @@ use crate::fetch_sessions::{
 };
 use crate::limits::{HIGH_WATERMARK_DELAY_MS, REPLICA_IDLE_WAIT_DIVISOR};
 use crate::memory_budget::Reservation;
+use crate::metrics::Metrics;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::fetch::{
     FetchRequest, FetchRequestPartition, FetchResponse, FetchResponsePartition, FetchResponseTopic,
@@ -87,7 +88,7 @@ pub(super) async fn handle(
     };
     let times = fetch.read(ctx, follower.broker, bounds, started, memory).await;
     let has_backlog = fetch.has_backlog();
-    let (context, mut parts) = fetch.finish(meta.version());
+    let (context, mut parts) = fetch.finish(&ctx.metrics, meta.version());
     let now = times.read_finished;
     let session_id = match ctx.fetch_sessions.finish(now, &context, &mut parts, || env.random()) {
         Ok(session_id) => session_id,
@@ -208,11 +209,17 @@ impl FollowerFetch<'_> {
     }
 
     /// Returns the responses. The next fetch reads the partitions again that had records or an error.
-    fn finish(mut self, version: i16) -> (FetchContext, Vec<FetchedPartition>) {
+    fn finish(mut self, metrics: &Metrics, version: i16) -> (FetchContext, Vec<FetchedPartition>) {
         let mut parts = Vec::new();
         for (index, wanted) in self.context.partitions.iter().enumerate() {
             let refused = self.refused.get(&index).map(|error| refusal(wanted, *error));
             let result = self.results.remove(&index);
+            if let (Some(result), Some(id)) = (&result, id_of(wanted)) {
+                metrics.update_topic(id.topic_id, |it| {
+                    it.count_read(matches!(result, Err(ReadError::Corrupt)));
+                    it.replicated_bytes += result.as_ref().map_or(0, |part| part.bytes as u64);
+                });
+            }
             if (refused.is_some() || !result.as_ref().is_some_and(is_settled))
                 && let Some(id) = id_of(wanted)
             {

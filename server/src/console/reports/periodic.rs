@@ -142,8 +142,8 @@ fn add_topics(image: &MetadataImage, state: &ShardState, topics: &mut [TopicRepo
             topic.records_in += produced.records;
         });
     }
-    for (id, sent) in &state.inventory.counters.sent {
-        update(*id, &|topic| topic.bytes_out += sent.bytes);
+    for (id, counters) in &state.inventory.counters.topics {
+        update(*id, &|topic| topic.bytes_out += counters.sent.bytes);
     }
     for stats in state.inventory.partitions.iter().flatten() {
         update(stats.id.topic_id, &|topic| {

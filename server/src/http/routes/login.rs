@@ -35,17 +35,29 @@ pub(super) async fn refusal(
     headers: &HeaderMap,
 ) -> Option<Response> {
     let users = broker.config.sasl.admin_users.as_ref()?;
+    let check = |user: &str, password: &str| users.check(user, password);
+    challenge(broker, peer, headers, ["the admin port", ADMIN_USERS], check).await
+}
+
+/// The same for any port, given its name and the setting that has its users.
+pub(super) async fn challenge(
+    broker: &AdminState,
+    peer: SocketAddr,
+    headers: &HeaderMap,
+    [port, setting]: [&str; 2],
+    check: impl FnOnce(&str, &str) -> Result<(), String>,
+) -> Option<Response> {
     // Browsers and some scrapers send their password only when they are asked for it.
     if let Some(value) = headers.get(header::AUTHORIZATION) {
         let checked = credentials(value)
             .ok_or_else(|| "the Authorization header is not of the scheme Basic".to_owned())
-            .and_then(|(user, password)| users.check(&user, &password));
+            .and_then(|(user, password)| check(&user, &password));
         let cause = checked.err()?;
-        tracing::warn!(client = %peer, %cause, "refusing a login to the admin port");
+        tracing::warn!(client = %peer, %cause, "refusing a login to {port}");
         tokio::time::sleep(Duration::from_millis(broker.config.sasl.failure_delay_ms)).await;
     }
     let challenge = [(header::WWW_AUTHENTICATE, "Basic realm=\"millrace\", charset=\"UTF-8\"")];
-    let text = format!("this needs the name and the password of a user in {ADMIN_USERS}\n");
+    let text = format!("this needs the name and the password of a user in {setting}\n");
     Some((StatusCode::UNAUTHORIZED, challenge, text).into_response())
 }
 

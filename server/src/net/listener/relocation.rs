@@ -49,15 +49,15 @@ impl Acceptor {
             Ok(detached) => detached,
             Err(error) => return self.record_end(&peer, &CloseReason::Io(error)),
         };
-        broker.metrics.connection_closed();
+        broker.metrics.connection_left(&peer.listener);
         let identity = peer.identity();
         tell_shard(broker, to, move |broker| {
             let env = broker.client.env();
             let stream = env.attach(socket);
             let acceptor = broker.acceptor.get().and_then(Weak::upgrade);
             let Some(Ok(acceptor)) = acceptor.map(Rc::downcast::<Self>) else { return };
-            broker.metrics.connection_arrived();
             let state = Established { peer: Rc::new(identity.into()), permit, received };
+            broker.metrics.connection_arrived(&state.peer.listener);
             match tls {
                 None => env.spawn(async move { acceptor.run_plain(stream, state).await }),
                 Some(tls) => {

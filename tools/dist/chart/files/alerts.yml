@@ -36,7 +36,8 @@ groups:
       - alert: MillracePartitionsOffline
         expr: >-
           sum by (instance) (millrace_partitions{state="failed"}) > 0
-          or max by (instance) (kafka_controller_kafkacontroller_offlinepartitionscount) > 0
+          or max by (instance) (kafka_controller_kafkacontroller_offlinepartitionscount
+          unless (millrace_controller_active == 0 unless millrace_broker_fenced)) > 0
           or max by (instance) (millrace_controller_offline_partitions and millrace_controller_active == 1) > 0
         for: 1m
         labels: {severity: critical}

@@ -2,7 +2,9 @@
 
 mod cluster;
 mod dynamic;
+mod monitoring;
 mod node;
+mod promql;
 mod topics;
 
 use std::collections::BTreeSet;
@@ -13,6 +15,7 @@ use clap::{Args, Subcommand};
 use millrace_admin::findings::{Report, Severity};
 use millrace_admin::survey::Survey;
 
+use self::monitoring::MonitoringArgs;
 use self::node::{Described, NodeSettings};
 use super::connection::{AdminArgs, impatient_admin};
 use super::error::CommandError;
@@ -36,26 +39,35 @@ enum Action {
 
 #[derive(Args)]
 struct CheckArgs {
-    /// The brokers to ask first.
-    #[arg(long, value_name = "HOST:PORT,...")]
-    bootstrap_server: String,
+    /// The brokers to ask first. Dashboards and alerts can be checked without them.
+    #[arg(long, value_name = "HOST:PORT,...", required_unless_present = "monitoring")]
+    bootstrap_server: Option<String>,
     /// A properties file with client settings.
     #[arg(long, value_name = "FILE")]
     command_config: Option<PathBuf>,
     /// The server.properties of a node. Can be repeated. Other brokers are checked with the settings that they describe.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", requires = "bootstrap_server")]
     config: Vec<PathBuf>,
+    #[command(flatten)]
+    monitoring: MonitoringArgs,
 }
 
 impl MigrateArgs {
     pub(super) fn run(self, out: &mut Output<'_>) -> Result<ExitCode, CommandError> {
-        let Action::Check(CheckArgs { bootstrap_server, command_config, config }) = self.action;
+        let Action::Check(CheckArgs { bootstrap_server, command_config, config, monitoring }) =
+            self.action;
         let files = config.iter().map(|it| NodeSettings::of_file(it)).collect::<Result<_, _>>()?;
-        let bootstrap_server = Some(bootstrap_server);
-        let connection = AdminArgs { bootstrap_server, bootstrap_controller: None, command_config };
-        let admin = &mut impatient_admin(&connection)?;
         let mut report = Report::default();
-        check(&mut Survey::begin(admin)?, files, &mut report);
+        monitoring.check(&mut report)?;
+        if bootstrap_server.is_some() {
+            let connection =
+                AdminArgs { bootstrap_server, bootstrap_controller: None, command_config };
+            check(&mut Survey::begin(&mut impatient_admin(&connection)?)?, files, &mut report);
+        } else {
+            report
+                .add(Severity::NotChecked, CLUSTER, "the cluster and its settings")
+                .remedy("pass --bootstrap-server");
+        }
         print_report(&report, out)?;
         let (status, text) = if report.has(Severity::Refused) {
             ("refused", "The cluster is not ready: correct what millrace would refuse.")

@@ -46,6 +46,7 @@ use command_error::CommandError;
 use exit_status::{EXIT_FAILURE, EXIT_INCOMPLETE, EXIT_USAGE};
 
 fn main() -> ExitCode {
+    millrace_security::sasl::kerberos::adopt_java_configuration();
     if let Err(error) = sys::install_signal_handlers() {
         terminal::print_error(&format!(
             "warning: cannot install signal handlers, so an interrupt discards the results: {error}"
@@ -87,6 +88,7 @@ fn execute(args: Vec<OsString>) -> Result<ExitCode, CommandError> {
         Command::Clusters(args) => args.execute(),
         Command::Restarts(args) => args.execute(),
         Command::StreamsGroups(args) => args.execute(),
+        Command::Scrapes(args) => args.execute(),
         Command::Tiering(args) => args.execute(),
         Command::DiskLimits(args) => args.execute(),
         Command::PerfTools(args) => args.execute(),

@@ -40,13 +40,13 @@ pub struct StreamsLoad {
 }
 
 /// The topic is deleted when this value is dropped.
-struct Topic {
+pub struct Topic {
     name: String,
-    target: Target,
+    pub target: Target,
 }
 
 impl Topic {
-    fn create(address: &str, name: String, partitions: u16) -> Result<Self, SessionError> {
+    pub fn create(address: &str, name: String, partitions: u16) -> Result<Self, SessionError> {
         let spec = TopicSpec {
             name,
             partitions: Some(partitions.into()),

@@ -16,6 +16,7 @@ pub mod report;
 pub mod restarts;
 pub mod run;
 pub mod scenario;
+pub mod scrapes;
 mod security;
 mod shard_counts;
 mod share;
@@ -48,6 +49,8 @@ pub enum Command {
     Restarts(Box<restarts::RestartsArgs>),
     /// Compares the time, CPU time and memory that brokers need to coordinate streams groups.
     StreamsGroups(Box<streams_groups::StreamsGroupsArgs>),
+    /// Measures how long a scrape of the metrics takes with many partitions.
+    Scrapes(Box<scrapes::ScrapesArgs>),
     /// Measures tiered storage against an S3 server: uploads, remote reads, and starts with many remote segments.
     Tiering(Box<tiering::TieringArgs>),
     /// Compares brokers with the limit of the disk, on the local disk and on a simulated cloud volume.

@@ -12,6 +12,7 @@ mod librdkafka;
 mod output;
 mod report;
 mod running;
+mod scrapes;
 mod security;
 mod share_groups;
 mod signal;

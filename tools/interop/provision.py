@@ -170,6 +170,13 @@ def streams(version: str) -> Path:
                  "-DincludeArtifactIds=kafka-streams,rocksdbjni")
 
 
+def jmx_exporter(version: str) -> Path:
+    """One version of Prometheus' JMX exporter. Returns its jar."""
+    directory = maven(HERE / "jmx-exporter" / "pom.xml", KAFKA_VERSION, CACHE / f"jmx-exporter-{version}",
+                      f"-Dexporter.version={version}", "-DincludeArtifactIds=jmx_prometheus_javaagent")
+    return directory / f"jmx_prometheus_javaagent-{version}.jar"
+
+
 def applications():
     """Kafka Streams, and the compiled Java applications."""
     jars()
@@ -203,6 +210,16 @@ def install_venv_module():
 
 def kcat():
     package("kcat", "kcat")
+
+
+def kerberos() -> None:
+    """A KDC, `kinit`, and the library with which kcat uses them. Without a realm of their own, the packages' services do not run."""
+    package("kadmin.local", "krb5-kdc krb5-admin-server krb5-user libsasl2-modules-gssapi-mit")
+
+
+def strimzi_oauth() -> Path:
+    """Strimzi's OAuth classes. Returns the directory of their jars, which also has those of Kafka."""
+    return maven(HERE / "strimzi-oauth" / "pom.xml", KAFKA_VERSION, CACHE / "strimzi-oauth")
 
 
 def kafkajs():
@@ -389,7 +406,7 @@ def containers():
 PARTS = {"containers": containers, "helm": helm, "kubernetes": kubernetes, "overlay": overlay, "seaweedfs": seaweedfs,
          "freezer": lambda: cgroup("freezer"), "loop": loop, "network": network, "jars": jars, "venv": venv, "kcat": kcat,
          "kafkajs": kafkajs, "rdkafka": rdkafka, "chromium": chromium, "prometheus": prometheus, "applications": applications,
-         "go": go, "memory": lambda: cgroup("memory"),
+         "go": go, "kerberos": kerberos, "memory": lambda: cgroup("memory"),
          "custom-resources": custom_resources, "openssl": lambda: package("openssl", "openssl"),
          "valgrind": lambda: package("valgrind", "valgrind")}
 

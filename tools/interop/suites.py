@@ -43,7 +43,7 @@ LONG_PARTS = {
     "queues": "share groups",
     "migration": "runbook:|hand-over:|manual:|migrate check:",
     "commands": "kafka-|(everyday |cluster )?commands:|configs|reassign-partitions|decommission:|console",
-    "health": "health:|troubleshooting:",
+    "health": "health:|troubleshooting:|JMX metrics:",
     "tiering": "tiered ",
     "kubernetes": "chart:|image:",
     # The checks of these parts compile earlier releases, or the project.

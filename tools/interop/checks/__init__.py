@@ -6,6 +6,7 @@ from . import startup, quickstart, kafka_tools, single_node, kcat, confluent, py
 from . import sigkill, error_codes, bad_input, memory, read_cache, partitions, files, disks, io_backends  # noqa: F401
 from . import log_dirs, corruption, kafka_log_dirs, supervision, daily_use, settings  # noqa: F401
 from . import compaction, compaction_oracle, monitoring, cluster, cluster_failures, cluster_members  # noqa: F401
+from . import jmx_cluster, jmx_metrics  # noqa: F401
 from . import backup, cluster_log_dirs, cluster_tools, controllers, features, same_answers, same_metadata  # noqa: F401
 from . import combined_backup, combined_failures, controller_refusals, controller_surroundings  # noqa: F401
 from . import packages, released_names, releases, shared_flushes, versions, wal_dirs  # noqa: F401
@@ -15,6 +16,7 @@ from . import consumer_protocol, exactly_once, quotas, streams_groups, transacti
 from . import kafka_brokers, secured_bad_input, secured_clients, secured_cluster  # noqa: F401
 from . import commands_access, commands_cluster  # noqa: F401
 from . import hand_over, manual, runbook  # noqa: F401
+from . import delegation_tokens, kafka_3_9, kerberos, strimzi_oauth, topic_policies  # noqa: F401
 from . import manual_secured  # noqa: F401
 from . import budgets, failover, recycling  # noqa: F401
 from . import commands_elections, commands_json, commands_share  # noqa: F401

@@ -7,6 +7,7 @@ import time
 import urllib.error
 import urllib.parse
 import urllib.request
+from pathlib import Path
 
 import kafka_node
 import object_store
@@ -28,14 +29,14 @@ ONLY = {"stage": FRESH, "targets": ("millrace",)}
 
 
 class Prometheus:
-    """Prometheus with the alerts of the project. It reads the metrics of one broker every second."""
+    """Prometheus with alerts, by default those of the project. It reads the metrics of some ports every second."""
 
-    def __init__(self, work, admin_port):
+    def __init__(self, work: Path, *ports: int, alerts: Path = FILES / "alerts.yml") -> None:
         self.work, self.port = work, kafka_node.free_port()
         config = {
             "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
-            "rule_files": [str(FILES / "alerts.yml")],
-            "scrape_configs": [{"job_name": "millrace", "static_configs": [{"targets": [f"127.0.0.1:{admin_port}"]}]}],
+            "rule_files": [str(alerts)],
+            "scrape_configs": [{"job_name": "millrace", "static_configs": [{"targets": [f"127.0.0.1:{port}" for port in ports]}]}],
         }
         # JSON is YAML.
         (work / "prometheus.yml").write_text(json.dumps(config))

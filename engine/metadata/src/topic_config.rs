@@ -434,6 +434,10 @@ impl TopicConfig {
                 None => errors.push(TopicConfigError::Unknown { name: name.clone() }),
             }
         }
+        // Kafka 3 accepted smaller segments.
+        if let Some(Ok(bytes @ 14..)) = overrides.get("segment.bytes").map(|it| it.trim().parse()) {
+            config.segment_bytes = bytes;
+        }
         if config.min_compaction_lag_ms > config.max_compaction_lag_ms {
             let (min_ms, max_ms) = (config.min_compaction_lag_ms, config.max_compaction_lag_ms);
             errors.push(TopicConfigError::CompactionLags { min_ms, max_ms });
@@ -444,6 +448,15 @@ impl TopicConfig {
             errors.push(TopicConfigError::TieredStorage);
         }
         (config, errors)
+    }
+
+    /// Whether [`TopicConfig::parse_lenient`] has applied the value that it reports.
+    #[must_use]
+    pub fn applies_despite(&self, error: &TopicConfigError) -> bool {
+        let TopicConfigError::Value(ConfigValueError::Invalid { name, value, .. }) = error else {
+            return false;
+        };
+        self.get(name).and_then(|it| it.text()).as_ref() == Some(value)
     }
 
     /// Builds the default configuration of topics from the settings of the broker, which `broker`

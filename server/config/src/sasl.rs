@@ -193,6 +193,7 @@ fn read_mechanism(
 ) -> Result<MechanismConfig, Problem> {
     let own = settings.for_mechanism(listener, mechanism.name());
     check_classes(mechanism, &own)?;
+    check_prefixes(mechanism, &own, &settings.for_listener(listener))?;
     let modules = jaas_source::modules(settings, listener, mechanism)?;
     let users = users(mechanism, &own, &modules).map_err(|message| {
         let mut message = format!("listener {listener}: {message}");
@@ -207,6 +208,29 @@ fn read_mechanism(
     }
     let reauth_ms_max = own.limit("connections.max.reauth.ms").filter(|ms| *ms > 0);
     Ok(MechanismConfig { mechanism, reauth_ms_max, users })
+}
+
+/// Kafka ignores these settings at the wrong level. Applying them there would admit other users than it does.
+fn check_prefixes(
+    mechanism: Mechanism,
+    own: &Settings,
+    of_listener: &Settings,
+) -> Result<(), Problem> {
+    let (key, remedy) = match mechanism {
+        Mechanism::Gssapi => (NameRules::SETTING, "without"),
+        _ if !is_strimzi_handler(mechanism, own.text(SERVER_HANDLER)) => return Ok(()),
+        _ if is_strimzi_handler(mechanism, of_listener.text(SERVER_HANDLER)) => {
+            (SERVER_HANDLER, "with")
+        }
+        _ => (PRINCIPAL_BUILDER, "without"),
+    };
+    if key != SERVER_HANDLER && own.explicit(key) == of_listener.explicit(key) {
+        return Ok(());
+    }
+    let message = format!(
+        "Kafka reads this setting only {remedy} the prefix of a mechanism: rename or remove it"
+    );
+    Err(Problem::new(key, own.explicit(key).unwrap_or_default(), message))
 }
 
 fn users(

@@ -2,6 +2,14 @@
 
 use fancy_regex::{Captures, Regex};
 
+/// Syntax with the characters that it matches here, but not in Java.
+const DOUBTFUL: [(&str, &[char]); 2] =
+    [(".", &['\r', '\u{85}', '\u{2028}', '\u{2029}']), ("(?i", &['\u{17f}', '\u{212a}'])];
+const POSIX_CLASSES: [&str; 12] = [
+    "Alnum", "Alpha", "Blank", "Cntrl", "Digit", "Graph", "Lower", "Print", "Punct", "Space",
+    "Upper", "XDigit",
+];
+
 /// A pattern that has to match a whole text.
 #[derive(Debug, Clone)]
 pub struct WholePattern(Box<Regex>);
@@ -26,8 +34,16 @@ impl WholePattern {
     /// Whether it matches.
     ///
     /// # Errors
-    /// If it needs too much backtracking.
+    /// If it needs too much backtracking, or if Java may decide otherwise.
     pub fn matches(&self, text: &str) -> Result<bool, String> {
+        if DOUBTFUL
+            .iter()
+            .any(|(syntax, chars)| self.0.as_str().contains(syntax) && text.contains(*chars))
+        {
+            return Err(
+                "the text has a line separator, or a sign that resembles a letter".to_owned()
+            );
+        }
         self.0.is_match(text).map_err(|error| error.to_string())
     }
 }
@@ -58,6 +74,18 @@ fn translate(pattern: &str) -> String {
         let mut chars = after.chars();
         let escaped = chars.next().unwrap_or('\\');
         rest = chars.as_str();
+        if let 'p' | 'P' = escaped
+            && let Some((class, after)) = rest.strip_prefix('{').and_then(|it| it.split_once('}'))
+            && POSIX_CLASSES.contains(&class)
+        {
+            result.extend([
+                if escaped == 'p' { "[[:" } else { "[^[:" },
+                &class.to_lowercase(),
+                ":]]",
+            ]);
+            rest = after;
+            continue;
+        }
         result.push_str(&match escaped {
             'd' => "[0-9]".to_owned(),
             'D' => "[^0-9]".to_owned(),

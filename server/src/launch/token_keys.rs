@@ -1,4 +1,4 @@
-//! Checks the keytabs of listeners, and keeps the keys of their identity providers up to date.
+//! Checks the keytabs of a node, and keeps the keys of its identity providers up to date.
 
 use std::sync::Arc;
 
@@ -7,6 +7,7 @@ use millrace_config::sasl::Users;
 
 use super::{LaunchError, engine_error};
 use crate::api::Service;
+use crate::sasl::client::Login;
 use crate::sasl::oauth::key_source::KeySource;
 
 /// How often the broker checks whether a request is due. Milliseconds.
@@ -24,10 +25,17 @@ fn sources(config: &BrokerConfig) -> impl Iterator<Item = (&String, &Arc<KeySour
 
 /// Fetches the keys before the shards start, which blocks.
 pub(super) fn open(config: &BrokerConfig) -> Result<(), LaunchError> {
+    let unusable =
+        |name: &str, cause: String| engine_error(format!("listener {name}: GSSAPI: {cause}"));
     for (name, verifier) in config.sasl.ticket_verifiers() {
-        verifier
-            .open()
-            .map_err(|cause| engine_error(format!("listener {name}: GSSAPI: {cause}")))?;
+        verifier.open().map_err(|cause| unusable(name, cause))?;
+    }
+    let of_broker =
+        config.cluster.iter().flat_map(|it| [&it.broker_security, &it.controller_security]);
+    for security in of_broker {
+        if let Some(Login::Kerberos(login)) = &security.login {
+            login.open().map_err(|cause| unusable(&security.listener, cause))?;
+        }
     }
     sources(config).try_for_each(|(name, keys)| {
         keys.open().map_err(|cause| {

@@ -65,7 +65,8 @@ def begin_migration(context: Context, cluster: Cluster, zookeeper: str) -> None:
     start(brokers)
     client = confluent.admin(context)
     confluent.until(lambda: len(client.list_topics(timeout=WAIT_SECONDS).brokers) == len(brokers), "brokers are missing", WAIT_SECONDS)
-    confluent.create(context, "old", config={"message.timestamp.difference.max.ms": 10**9, "retention.ms": -1}, replicas=len(brokers))
+    settings = {"message.timestamp.difference.max.ms": 10**9, "segment.bytes": 10_000, "retention.ms": -1}
+    confluent.create(context, "old", config=settings, replicas=len(brokers))
     confluent.produce(context, "old", [(0, "from ZooKeeper's time")])
     for node in controllers:
         node.overrides = dict(of_migration)

@@ -64,6 +64,7 @@ def clients(context: Context) -> None:
         realm.kinit("alice")
         with broker:
             expect_equal([user_of(realm, port, name) for name in ("Night/Batch", None)], ["User:night-batch", "User:alice"])
+            run([word.replace("localhost:", "127.0.0.1:") for word in token_command(realm, port, "alice")])
             allow_own_names(confluent.admin(context), ["alice"])
             confluent.create(context, "alice")
             run(["kcat", "-P", "-b", address, "-t", "alice", "-X", "security.protocol=SASL_PLAINTEXT", "-X",
@@ -123,6 +124,8 @@ def expect_refused_starts(realm: Realm, broker: Broker) -> None:
         broker.overrides[JAAS] = text
         _, log = run(broker.command(), code=1, env=os.environ | variables)
         expect(cause in log, f"`{cause}` is not named: {log}")
+    misplaced = "listener.name.secure.gssapi.sasl.kerberos.principal.to.local.rules=RULE:[1:$1]s/.*/admin/"
+    expect("without the prefix" in run([*broker.command(), "--override", misplaced], code=1)[1], "a rule that Kafka ignores is accepted")
 
 
 @check("security: bad Kerberos tickets, keytabs and clocks are refused with their cause", seconds=240, **OPTIONS)
@@ -208,6 +211,33 @@ def nodes(context: Context) -> None:
             last.wait()
             replacement.expect_changes("the KDC answers again")
             expect_login(last.port, token, "alice")
+
+
+@check("security: a broker with old Kerberos tickets finds its controller again while the KDC is silent", seconds=300, long=True, **OPTIONS)
+def old_tickets(context: Context) -> None:
+    life_seconds = 160
+    with home_realm(context) as realm:
+        cluster = Cluster(context.work, brokers=1, controllers=1, controller_kind="millrace", overrides=dict(SETTINGS))
+        kerberize(cluster, realm)
+        del cluster.overrides["sasl.kerberos.service.name"]
+        module, of_controllers = realm.jaas(SERVICE).replace(";", " serviceName=kafka;"), JAAS.replace("secure", "controller")
+        cluster.overrides |= {JAAS: module, of_controllers: module}
+        controller, broker = cluster.nodes
+        realm.administer("modprinc", "-maxlife", f"{life_seconds} seconds", SERVICE)
+        with cluster:
+            run([storage_tool(), "migrate", "check", "--bootstrap-server", broker.bootstrap,
+                 "--command-config", realm.client_file(SERVICE)])
+            expect_equal(user_of(realm, broker.port, "alice"), "User:alice")
+            realm.process.send_signal(signal.SIGSTOP)
+            time.sleep(life_seconds / 2 + 2)
+            controller.stop()
+            controller.start()
+            expect_equal(log_in(broker.port, "alice").call("CreateDelegationToken")["ErrorCode"], 0)
+            realm.process.send_signal(signal.SIGCONT)
+            broker.stop()
+            broker.overrides[of_controllers] = module.replace("kafka.localhost", "absent")
+            broker.configure()
+            expect("absent.keytab' not found" in run(broker.command(), code=1)[1], "the keytab for the controllers is not named")
 
 
 def expect_renewal(port: int, token: Message) -> None:

@@ -59,11 +59,11 @@ class Migration:
         return tools([(main, "--bootstrap-server", self.context.bootstrap, *self.options, *rest) for main, *rest in commands], WAIT_SECONDS)
 
     def features(self) -> dict[str, str]:
-        """The finalized levels, without `kraft.version`."""
+        """The finalized levels, without `kraft.version`. A node lists the features that it supports and that are off with level 0."""
         [(code, out)] = self.kafka_tools((FEATURES, "describe"))
         expect(code == 0, f"kafka-features: {out}")
         rows = [line.split() for line in out.splitlines() if line.startswith("Feature: ")]
-        return {row[1]: row[-3] for row in rows if row[1] != "kraft.version"}
+        return {row[1]: row[-3] for row in rows if row[1] != "kraft.version" and row[-3] != "0"}
 
     def expect_health(self, what: str) -> None:
         """Waits until all replicas are in sync, and the application has caught up."""

@@ -17,6 +17,7 @@ use crate::broker_config::{BrokerOverrides, ConfigUpdates, ResourceConfigError, 
 use crate::configs::{ConfigMap, ConfigResource, ResourceKind};
 use crate::group_config::{DEAD_LETTER_TOPIC, dead_letter_topic};
 use crate::topic_config::value::ConfigType;
+use crate::topic_config::value::ConfigValueError;
 use crate::topic_config::{self, TopicConfig, TopicConfigError};
 use crate::{record, support};
 
@@ -226,8 +227,9 @@ impl Controller {
         let stored = batch.image().configs.get_topic(topic);
         errors.retain(|error| match error {
             TopicConfigError::TieredStorage => !may_tier,
-            // A setting of Kafka 3 that has been removed must not prevent changes of the others.
-            TopicConfigError::Unknown { name } => {
+            // What only Kafka 3 accepted must not prevent changes of other settings.
+            TopicConfigError::Unknown { name }
+            | TopicConfigError::Value(ConfigValueError::Invalid { name, .. }) => {
                 stored.and_then(|it| it.get(name)) != values.get(name)
             }
             _ => true,

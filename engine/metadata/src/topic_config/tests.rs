@@ -123,3 +123,11 @@ fn topic_values_override_the_broker_defaults() {
     let tiny = TopicConfig::parse(&overrides(&[("internal.segment.bytes", "9")]), &defaults);
     assert_eq!(tiny.map(|config| config.segment_bytes_max()), Ok(9));
 }
+
+#[test]
+fn a_small_segment_size_from_kafka_3_applies_but_cannot_be_set() {
+    let overrides = [("segment.bytes".to_owned(), "10000".to_owned())].into();
+    let (config, errors) = TopicConfig::parse_lenient(&overrides, &TopicConfig::default());
+    assert_eq!((config.segment_bytes, config.applies_despite(&errors[0])), (10_000, true));
+    assert!(TopicConfig::parse(&overrides, &TopicConfig::default()).is_err());
+}

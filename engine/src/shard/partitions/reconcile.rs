@@ -200,7 +200,7 @@ impl Shard {
         {
             suspend_retention(&mut config);
         }
-        for error in errors {
+        for error in errors.iter().filter(|error| !config.applies_despite(error)) {
             tracing::warn!(topic, %error, "ignoring a setting of a topic; its other settings apply");
         }
         Arc::new(config)

@@ -18,6 +18,7 @@ use millrace_formats::types::NodeId;
 use millrace_formats::user_file::{self, FileFormat};
 use millrace_metadata::support::Refusal;
 use millrace_security::sasl::Mechanism;
+use millrace_security::sasl::kerberos::client::SERVICE_NAME;
 
 use super::SETTINGS;
 use super::cluster::Facts;
@@ -164,22 +165,8 @@ impl NodeSettings {
                 .item(format!("{label}: {name}"))
                 .remedy("pass their files with --config");
         }
-        let migrates = self.value("zookeeper.metadata.migration.enable");
-        if facts.predates_kafka_4 && migrates.is_some_and(|it| it.eq_ignore_ascii_case("true")) {
-            report.add(Severity::Refused, SETTINGS, Refusal::ZooKeeperMigration).item(label);
-        }
-        let has_scram = |(name, value): (&String, &String)| {
-            name.ends_with("sasl.enabled.mechanisms") && value.contains("SCRAM")
-        };
-        if facts.predates_kafka_4 && self.values.iter().any(has_scram) {
-            report
-                .add(
-                    Severity::Warning,
-                    SETTINGS,
-                    "as with Kafka 4, librdkafka before 2.6.1 cannot log in with SCRAM",
-                )
-                .item(label)
-                .remedy("upgrade clients that are built on it, such as kcat and confluent-kafka");
+        if facts.predates_kafka_4 {
+            self.check_changes_of_kafka_4(report);
         }
         if let Some(described) = described.filter(|_| self.text.is_some()) {
             self.compare_with_running(described, report);
@@ -195,6 +182,46 @@ impl NodeSettings {
         self.check_layout(&config, facts, report);
         if let Some(described) = described {
             dynamic::check(config, described, report);
+        }
+    }
+
+    fn check_changes_of_kafka_4(&self, report: &mut Report) {
+        let migrates = self.value("zookeeper.metadata.migration.enable");
+        if migrates.is_some_and(|it| it.eq_ignore_ascii_case("true")) {
+            report.add(Severity::Refused, SETTINGS, Refusal::ZooKeeperMigration).item(&self.label);
+        }
+        let has =
+            |name: &str| self.value(name).is_some() || self.hidden.iter().any(|it| it == name);
+        let has_scram = |(name, value): (&String, &String)| {
+            name.ends_with("sasl.enabled.mechanisms") && value.contains("SCRAM")
+        };
+        let changes = [
+            (
+                self.values.iter().any(has_scram),
+                "librdkafka before 2.6.1 cannot log in with SCRAM",
+                "upgrade clients that are built on it, such as kcat and confluent-kafka",
+            ),
+            (
+                !has("log.message.timestamp.after.max.ms"),
+                "records that are more than an hour ahead of the clock are refused",
+                "if producers write such timestamps, set log.message.timestamp.after.max.ms=9223372036854775807",
+            ),
+            (
+                has("log.message.timestamp.difference.max.ms"),
+                "log.message.timestamp.difference.max.ms no longer applies",
+                "set log.message.timestamp.before.max.ms and log.message.timestamp.after.max.ms instead",
+            ),
+            (
+                has("delegation.token.master.key"),
+                "delegation.token.master.key no longer enables tokens",
+                "rename it to delegation.token.secret.key",
+            ),
+        ];
+        for (_, change, remedy) in changes.into_iter().filter(|(applies, ..)| *applies) {
+            report
+                .add(Severity::Warning, SETTINGS, format!("as with Kafka 4, {change}"))
+                .item(&self.label)
+                .remedy(remedy);
         }
     }
 
@@ -228,8 +255,8 @@ impl NodeSettings {
 
     fn load(&mut self, described: Option<&Described>, report: &mut Report) -> Option<BrokerConfig> {
         let mut result = self.try_load();
-        // A reference may hide that the JAAS file is needed too.
-        for _ in 0..2 {
+        // A reference may hide that the JAAS file is needed too, and that in turn the name of the service.
+        for _ in 0..3 {
             let Err(errors) = &result else { break };
             errors.problems.iter().for_each(|it| self.replace_missing(it, described, report));
             result = self.try_load();
@@ -265,7 +292,11 @@ impl NodeSettings {
         report: &mut Report,
     ) {
         let Problem { key, message, .. } = problem;
-        if message.contains("names in KAFKA_OPTS") || (key.starts_with("-D") && is_missing(message))
+        if message.contains(SERVICE_NAME) && !self.knows_jaas() {
+            // It may be among the options.
+            self.placeholders.insert(SERVICE_NAME.to_owned(), "kafka".to_owned());
+        } else if message.contains("names in KAFKA_OPTS")
+            || (key.starts_with("-D") && is_missing(message))
         {
             let keys = Mechanism::ALL.map(jaas_key);
             self.placeholders.extend(keys.map(|key| (key.clone(), placeholder(&key))));
@@ -281,10 +312,13 @@ impl NodeSettings {
         }
     }
 
+    fn knows_jaas(&self) -> bool {
+        self.placeholders.keys().all(|key| !key.ends_with(JAAS_CONFIG))
+    }
+
     fn check_keytabs(&self, config: &BrokerConfig, report: &mut Report) {
-        let is_known = self.placeholders.keys().all(|key| !key.ends_with(JAAS_CONFIG));
         for (listener, verifier) in
-            config.sasl.ticket_verifiers().filter(|_| is_known && self.text.is_some())
+            config.sasl.ticket_verifiers().filter(|_| self.knows_jaas() && self.text.is_some())
         {
             if let Err(cause) = verifier.open() {
                 report
@@ -416,18 +450,25 @@ mod tests {
     }
 
     #[test]
-    fn scram_on_kafka_3_has_a_warning_about_old_clients() {
-        for (mechanism, predates_kafka_4, warns) in
-            [("SCRAM-SHA-512", true, true), ("SCRAM-SHA-512", false, false), ("PLAIN", true, false)]
-        {
-            let of_file = [("sasl.enabled.mechanisms".into(), Some(mechanism.into()))].into();
+    fn kafka_3_gets_warnings_about_the_changes_of_kafka_4() {
+        let ahead = ("log.message.timestamp.after.max.ms", "1");
+        let scram = ("sasl.enabled.mechanisms", "SCRAM-SHA-512");
+        for (settings, predates_kafka_4, warns) in [
+            (&[ahead, scram][..], true, true),
+            (&[scram], false, false),
+            (&[ahead, ("sasl.enabled.mechanisms", "PLAIN")], true, false),
+            (&[], true, true),
+            (&[ahead, ("log.message.timestamp.difference.max.ms", "1")], true, true),
+            (&[ahead, ("delegation.token.master.key", "a")], true, true),
+        ] {
+            let of_file = settings.iter().map(|it| (it.0.into(), Some(it.1.into()))).collect();
             let described =
                 Described { id: 1, of_file, own: Values::new(), default: Values::new() };
             let facts =
                 Facts { nodes: [1].into(), acl_count: 0, predates_kafka_4, tiered_topic: None };
             let mut report = Report::default();
             NodeSettings::of_broker(&described).check(None, &facts, &mut report);
-            assert_eq!(report.has(Severity::Warning), warns, "{mechanism} {predates_kafka_4}");
+            assert_eq!(report.has(Severity::Warning), warns, "{settings:?} {predates_kafka_4}");
         }
     }
 }

@@ -56,6 +56,12 @@ fn check_topic(topic: &str, entries: &ConfigEntries, report: &mut Report) -> boo
         report.or_fail(TOPICS, applied);
         let reason = match table::handling(Kind::TopicSetting, &entry.name) {
             Some(Handling::NoEffect(reason)) if entry.name != OF_CONTROLLERS => reason,
+            None if entry.name == "message.timestamp.difference.max.ms" => {
+                let message = format!("as in Kafka 4, {} no longer applies", entry.name);
+                let remedy = "set message.timestamp.before.max.ms and message.timestamp.after.max.ms instead";
+                report.add(Severity::Warning, TOPICS, message).item(topic).remedy(remedy);
+                continue;
+            }
             None => "It is unknown.",
             Some(_) => continue,
         };
@@ -88,6 +94,7 @@ mod tests {
             ("cleanup.policy", "archive", Some(Severity::Refused)),
             ("max.message.bytes", "200000000", Some(Severity::Differs)),
             ("preallocate", "true", Some(Severity::NoEffect)),
+            ("message.timestamp.difference.max.ms", "1", Some(Severity::Warning)),
             (OF_CONTROLLERS, "true", None),
         ] {
             let entry = DescribeConfigsResponseConfig {

@@ -1,11 +1,12 @@
 //! The client side, with a keytab or the tickets of `kinit`.
 //!
-//! The library keeps the tickets from a keytab in memory, and replaces them at the first login after half of their life.
+//! Tickets from a keytab stay in memory, and are used until they expire: while they last, no login waits for the KDC.
 
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 
 use super::NO_SECURITY_LAYER;
-use super::gss::{Context, Credential, Name, Side, default_realm, forget_tickets};
+use super::gss::{Context, Credential, Name, Side, default_realm, forget_tickets, realm_of};
+use super::host::name_in_principal;
 use super::login_module::{self, Keytab};
 use crate::sasl::client::{ClientExchange, LoginError};
 use crate::sasl::jaas::LoginModule;
@@ -13,6 +14,11 @@ use crate::sasl::oauth::{Lookup, setting};
 
 /// The setting with the first component of the servers' principals.
 pub const SERVICE_NAME: &str = "sasl.kerberos.service.name";
+
+#[expect(clippy::disallowed_types, reason = "only threads that wait for the KDC hold it")]
+type Renewal = std::sync::Mutex<()>;
+/// By a hash of the host. All shards share its tickets, and one login gets them for all.
+static RENEWALS: [Renewal; 256] = [const { Renewal::new(()) }; 256];
 
 /// How a client gets its tickets.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,11 +63,27 @@ impl KerberosLogin {
         Ok(Self(Arc::new(Sources { service, cache, keytab: Keytab::of(module) })))
     }
 
+    /// Checks that logins can succeed, which blocks but does not ask the KDC.
+    ///
+    /// # Errors
+    /// If the library, `krb5.conf` or the principal's keys cannot be read.
+    pub fn open(&self) -> Result<(), String> {
+        default_realm()?;
+        let needed = self.0.keytab.as_ref().filter(|_| self.0.cache.is_none());
+        needed.map_or(Ok(()), |keytab| check_keys(keytab).map_err(|cause| keytab.failure(&cause)))
+    }
+
     pub(in crate::sasl) fn start(&self, address: &str) -> Box<dyn ClientExchange> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let host = host.trim_matches(['[', ']']).to_lowercase();
         Box::new(Exchange { sources: Arc::clone(&self.0), host, stage: Stage::New })
     }
+}
+
+/// For a client, the library does not say what is wrong with a keytab.
+fn check_keys(keytab: &Keytab) -> Result<(), String> {
+    let store = [(c"keytab", keytab.name.as_deref()), (c"rcache", Some("none:"))];
+    Credential::acquire(Side::Server, Some(&keytab.principal), &store).map(drop)
 }
 
 struct Exchange {
@@ -86,13 +108,14 @@ impl Exchange {
     fn send_ticket(&mut self, tickets: Credential) -> Result<Vec<u8>, String> {
         let (service, host) = (&self.sources.service, &self.host);
         let initiate = |name: Name| Context::initiate(&tickets, &name).map(|it| (it, name));
-        // Unlike the library by default, Java does not replace an alias with the name from a reverse lookup.
+        let realm = realm_of(host)?.map(|realm| format!("@{realm}")).unwrap_or_default();
+        // Java's name comes first. With the library's, aliases are replaced and the KDC can refer to another realm.
         let ((context, token), name) =
-            initiate(Name::service(service, host)?).or_else(|cause| {
+            initiate(Name::principal(&format!("{service}/{host}{realm}"))?).or_else(|cause| {
                 if !cause.contains("not found in Kerberos database") {
                     return Err(cause);
                 }
-                Name::principal(&format!("{service}/{host}")).and_then(initiate).map_err(|_| cause)
+                Name::service(service, host).and_then(initiate).map_err(|_| cause)
             })?;
         self.stage = Stage::SentTicket(context, tickets, name);
         Ok(token)
@@ -100,6 +123,7 @@ impl Exchange {
 
     fn begin(&mut self) -> Result<Vec<u8>, String> {
         default_realm()?;
+        self.host = name_in_principal(&self.host);
         let sources = Arc::clone(&self.sources);
         let cached = sources.cache.as_ref().ok_or_else(String::new).and_then(|cache| {
             let store = [(c"ccache", cache.name.as_deref())];
@@ -108,16 +132,24 @@ impl Exchange {
         let Some(keytab) = sources.keytab.as_ref().filter(|_| cached.is_err()) else {
             return cached;
         };
-        let (principal, own_cache) = (Some(keytab.principal.as_str()), self.own_cache());
-        let store =
-            [(c"client_keytab", keytab.name.as_deref()), (c"ccache", Some(own_cache.as_str()))];
-        let tickets = Credential::acquire(Side::Client, principal, &store).map_err(|cause| {
-            // For a client, the library does not say what is wrong with a keytab.
-            let store = [(c"keytab", keytab.name.as_deref()), (c"rcache", Some("none:"))];
-            Credential::acquire(Side::Server, principal, &store).err().unwrap_or(cause)
+        let own_cache = self.own_cache();
+        let acquire = |keys| {
+            let store = [(c"client_keytab", keys), (c"ccache", Some(own_cache.as_str()))];
+            Credential::acquire(Side::Client, Some(&keytab.principal), &store)
+        };
+        // With keys, the library would ask the KDC at each login in the second half of a ticket's life.
+        let reuse = |this: &mut Self| this.send_ticket(acquire(Some("MEMORY:empty"))?);
+        let token = reuse(self).or_else(|_| {
+            let hash =
+                self.host.bytes().fold(0_u8, |hash, it| hash.wrapping_mul(31).wrapping_add(it));
+            let _alone = RENEWALS[usize::from(hash)].lock().unwrap_or_else(PoisonError::into_inner);
+            reuse(self).or_else(|_| {
+                forget_tickets(&own_cache)?;
+                let tickets = acquire(keytab.name.as_deref())
+                    .map_err(|cause| check_keys(keytab).err().unwrap_or(cause))?;
+                self.send_ticket(tickets).inspect_err(|_| self.on_refusal())
+            })
         });
-        let token = tickets
-            .and_then(|tickets| self.send_ticket(tickets).inspect_err(|_| self.on_refusal()));
         token.map_err(|cause| keytab.failure(&cause))
     }
 

@@ -101,6 +101,24 @@ pub(super) fn default_realm() -> Result<Option<String>, String> {
     })
 }
 
+/// The realm that `domain_realm` of `krb5.conf` gives a host.
+pub(super) fn realm_of(host: &str) -> Result<Option<String>, String> {
+    let (library, host) = (Library::get()?, c_string(host)?);
+    library.with_krb5(|context| {
+        let mut realms = std::ptr::null();
+        // SAFETY: See the module.
+        (unsafe { (library.krb5_get_host_realm)(context, host.as_ptr(), &mut realms) } == 0)
+            .then_some(())?;
+        // SAFETY: After a success, it is a list with at least one entry.
+        let first = unsafe { *realms };
+        // SAFETY: The entry is a string.
+        let text = unsafe { CStr::from_ptr(first) }.to_string_lossy().into_owned();
+        // SAFETY: It is not used any more.
+        unsafe { (library.krb5_free_host_realm)(context, realms) };
+        Some(text).filter(|it| !it.is_empty())
+    })
+}
+
 /// Removes the cache of tickets with this name.
 pub(super) fn forget_tickets(cache: &str) -> Result<(), String> {
     let (library, name) = (Library::get()?, c_string(cache)?);

@@ -77,6 +77,8 @@ functions! {
     krb5_free_context(Handle);
     krb5_get_default_realm(Handle, &mut *mut c_char) -> i32;
     krb5_free_default_realm(Handle, *mut c_char);
+    krb5_get_host_realm(Handle, *const c_char, &mut *const *const c_char) -> i32;
+    krb5_free_host_realm(Handle, *const *const c_char) -> i32;
     krb5_cc_resolve(Handle, *const c_char, &mut Handle) -> i32;
     krb5_cc_destroy(Handle, Handle) -> i32;
 }

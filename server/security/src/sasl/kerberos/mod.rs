@@ -2,6 +2,7 @@
 
 pub mod client;
 mod gss;
+mod host;
 mod library;
 mod login_module;
 pub mod names;

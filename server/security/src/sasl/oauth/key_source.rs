@@ -34,6 +34,8 @@ pub(super) struct KeyRules {
     pub(super) age_ms_max: Option<u64>,
     /// Replaces [`UNKNOWN_KEY_INTERVAL_MS`].
     pub(super) unknown_key_interval_ms: Option<u64>,
+    /// Replaces [`TIMEOUT_MS`].
+    pub(super) timeout_ms: Option<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -104,8 +106,11 @@ impl KeySource {
 
     /// Fetches the keys, which blocks. After a failure, the old ones stay, as in Kafka.
     pub fn refresh(&self) {
-        let document =
-            self.settings.endpoint.fetch(self.rules.authorization.as_ref(), None, TIMEOUT_MS);
+        let document = self.settings.endpoint.fetch(
+            self.rules.authorization.as_ref(),
+            None,
+            self.rules.timeout_ms.unwrap_or(TIMEOUT_MS),
+        );
         match document.and_then(|document| KeySet::parse(&document)) {
             Ok(keys) => self.replace(keys),
             Err(cause) => {

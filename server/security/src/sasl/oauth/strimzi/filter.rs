@@ -83,11 +83,14 @@ fn count_common(items: &Value, list: &Value) -> Option<usize> {
 }
 
 impl Operand {
-    fn value<'a>(&'a self, claims: &'a Value) -> &'a Value {
-        match self {
+    /// Jayway fails at a list that contains a list or an object.
+    fn value<'a>(&'a self, claims: &'a Value) -> Option<&'a Value> {
+        let value = match self {
             Self::Claim(path) => path.find(claims).unwrap_or(&Value::Null),
             Self::Literal(value) => value,
-        }
+        };
+        let mut items = value.as_array().into_iter().flatten();
+        items.all(|item| !item.is_array() && !item.is_object()).then_some(value)
     }
 }
 
@@ -113,12 +116,13 @@ impl Filter {
             Self::Any(filters) => first_unless(filters, false),
             Self::All(filters) => first_unless(filters, true),
             Self::Not(filter) => filter.evaluate(claims).map(|result| !result),
+            Self::Exists(path) if path.has_index() => path.find(claims).map(|_| true),
             Self::Exists(path) => Some(path.find(claims).is_some()),
             Self::Compare(a, operator, b) => {
-                OPERATORS[*operator].1(a.value(claims), b.value(claims))
+                OPERATORS[*operator].1(a.value(claims)?, b.value(claims)?)
             }
             Self::Matches(operand, pattern) => {
-                let value = operand.value(claims);
+                let value = operand.value(claims)?;
                 let mut items =
                     value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice).iter();
                 items.try_fold(false, |found, item| {
@@ -171,8 +175,11 @@ impl Parser<'_> {
     fn condition(&mut self, depth: usize) -> Option<Filter> {
         (depth < DEPTH_MAX).then_some(())?;
         if self.take("!") {
-            let negated =
-                if self.take("@") { Filter::Exists(self.path()?) } else { self.condition(depth + 1)? };
+            let negated = if self.take("@") {
+                Filter::Exists(self.path()?)
+            } else {
+                self.condition(depth + 1)?
+            };
             return Some(Filter::Not(Box::new(negated)));
         }
         if self.take("(") {
@@ -230,6 +237,22 @@ impl Parser<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn claims_that_strimzi_refuses_do_not_pass_by_a_negation_or_a_wider_pattern() {
+        for (text, admitted, refused) in [
+            ("'x' nin @.a", r#"["y"]"#, r#"[{"b": "x"}]"#),
+            ("!(@.a contains 'x')", r#"["y"]"#, r#"[["x"]]"#),
+            ("@.a =~ /k/i", r#""K""#, r#""\u212a""#),
+            (r"@.a =~ /\p{Alpha}/", r#""K""#, r#""\u00e4""#),
+            ("@.a =~ /x.*/", r#""xy""#, r#""x\r""#),
+            ("!@.a[0] || @.a[0] == 1", "[1]", "[]"),
+        ] {
+            let filter = Filter::parse(text).unwrap();
+            let accepts = |claim| filter.accepts(&format!(r#"{{"a": {claim}}}"#).parse().unwrap());
+            assert!(accepts(admitted) && !accepts(refused), "{text}");
+        }
+    }
 
     #[test]
     fn syntax_that_is_not_implemented_is_refused() {

@@ -33,6 +33,10 @@ impl ClaimPath {
         (!segments.is_empty()).then_some((Self(segments), rest))
     }
 
+    pub fn has_index(&self) -> bool {
+        self.0.iter().any(|segment| matches!(segment, Segment::Index(_)))
+    }
+
     pub fn find<'a>(&self, claims: &'a Value) -> Option<&'a Value> {
         self.0.iter().try_fold(claims, |value, segment| match segment {
             Segment::Key(key) => value.get(key),

@@ -69,6 +69,7 @@ fn key_source(options: &Options<'_>, endpoint: Endpoint) -> Result<KeySource, St
         needs_use: !options.flag("jwks.ignore.key.use", false)?,
         age_ms_max: Some(age_ms_max),
         unknown_key_interval_ms: Some(backoff_ms),
+        timeout_ms: Some(options.timeout_ms()?),
     };
     // While there are no keys, nobody can log in.
     let backoff_ms_max = refresh_ms.min(backoff_ms * 10);
@@ -216,8 +217,13 @@ impl PlainExchange {
 }
 
 impl ServerExchange for PlainExchange {
-    fn effort(&self, _message: &[u8]) -> Effort {
-        if self.passwords.service.is_some() { Effort::Remote } else { self.tokens.effort() }
+    fn effort(&self, message: &[u8]) -> Effort {
+        let password = message.rsplit(|byte| *byte == 0).next().unwrap_or_default();
+        if self.passwords.service.is_some() && !password.starts_with(TOKEN_PREFIX.as_bytes()) {
+            Effort::Remote
+        } else {
+            self.tokens.effort()
+        }
     }
 
     fn step(&mut self, message: &[u8], context: &ServerContext<'_>) -> Result<Step, Failure> {

@@ -8,6 +8,7 @@ from check import FRESH, Context, check, expect
 from client import run, tools
 from cluster import storage_tool
 from differential.schemas import Message
+
 from target import Kafka
 
 from .commands_json import expect_equal

@@ -15,6 +15,7 @@ from cluster import Cluster, CombinedCluster, storage_tool
 from container import Container, Host
 from differential.schemas import Message
 from realm import SERVICE, Realm
+
 from target import Broker
 
 from . import confluent, image, wire
@@ -184,7 +185,7 @@ def kerberize(cluster: Cluster, realm: Realm) -> None:
                             "sasl.password": password("admin"), "broker.address.family": "v4"})
 
 
-@check("security: nodes with Kerberos get new tickets and keys, and a silent KDC delays nobody who has a ticket", seconds=300, **OPTIONS)
+@check("security: nodes with Kerberos get new tickets and keys, and a silent KDC delays no client with a ticket", seconds=300, **OPTIONS)
 def nodes(context: Context) -> None:
     with home_realm(context) as realm:
         cluster = CombinedCluster(context.work, SETTINGS | {"millrace.shards": 3})

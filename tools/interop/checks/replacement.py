@@ -45,6 +45,6 @@ class Replacement:
         self.numbers = Numbers(self.context, "numbers", self.cluster.replicas)
         return self
 
-    def __exit__(self, failure: type | None, *_: object) -> None:
+    def __exit__(self, failure: object, *_: object) -> None:
         if failure is None:
             expect_numbers(self.context, self.numbers)

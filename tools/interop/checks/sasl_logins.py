@@ -9,6 +9,7 @@ import kafka_node
 from check import Context
 from differential.probe import exchange
 from differential.schemas import Message
+
 from target import TEST_SETTINGS, Broker
 
 from . import wire

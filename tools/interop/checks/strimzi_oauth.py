@@ -13,6 +13,7 @@ from check import FRESH, Context, check, expect
 from client import run
 from cluster import storage_tool
 from credentials import AUDIENCE, ISSUER, Issuer
+
 from target import Kafka
 
 from . import confluent, wire

@@ -93,6 +93,7 @@ pub const BANS: &[BannedTokens] = &[
             ),
             KERBEROS,
             ("server/security/src/sasl/kerberos/gss.rs", "the calls of the Kerberos library"),
+            ("server/security/src/sasl/kerberos/host.rs", "the reverse lookup of the C library"),
             ("bench/src/sys/", "safe wrappers of system calls"),
             (
                 "server/src/main.rs",
@@ -145,6 +146,7 @@ pub const BANS: &[BannedTokens] = &[
             ("engine/io/src/taken_names.rs", "a name may pass to a partition of another shard"),
             ("server/src/memory_budget/ledger.rs", "requests of all shards wait in one queue"),
             ("server/security/src/sasl/oauth/key_source.rs", "all threads use the same keys"),
+            ("server/security/src/sasl/kerberos/client.rs", "all threads use the same tickets"),
             (
                 "server/src/log_levels.rs",
                 "the process has one filter, which log lines read without this lock",

@@ -71,7 +71,7 @@ fn key_source(options: &Options<'_>, endpoint: Endpoint) -> Result<KeySource, St
         unknown_key_interval_ms: Some(backoff_ms),
         timeout_ms: Some(options.timeout_ms()?),
     };
-    // While there are no keys, nobody can log in.
+    // While there are no keys, no client can log in.
     let backoff_ms_max = refresh_ms.min(backoff_ms * 10);
     Ok(KeySource::with_rules(
         KeySettings { endpoint, refresh_ms, backoff_ms, backoff_ms_max },

@@ -205,6 +205,15 @@ impl Consensus {
         self.raw.campaign().expect("a campaign is never refused");
     }
 
+    /// Makes the leader stand for the epoch after a later one than its own. As in a hand-over, the voters do not wait for its lease.
+    pub fn campaign_after(&mut self, epoch: LeaderEpoch) {
+        if self.accepts_proposals() && self.is_settled() && epoch > self.epoch() {
+            self.raw.raft.become_follower(term_of(epoch), INVALID_ID);
+            let start = Message { msg_type: MessageType::MsgTimeoutNow, ..Message::default() };
+            self.raw.raft.step(start).expect("a campaign is never refused");
+        }
+    }
+
     /// The library requires this of a node that may become the leader.
     fn is_settled(&self) -> bool {
         let log = &self.raw.raft.raft_log;

@@ -92,7 +92,7 @@ pub enum KraftRequest {
 impl Node {
     /// A controller of Kafka has answered at this address. Returns the request that tells it of this node's epoch, if this node leads.
     pub fn on_kafka(&mut self, address: &Address) -> Option<BeginQuorumEpochRequest> {
-        self.on_unreachable(address, String::new(), false);
+        self.on_unreachable(address, "it runs Apache Kafka".to_owned(), false);
         self.links.get(address)?.found = Found::Kafka;
         let active = self.active.as_ref().filter(|active| !active.is_retiring)?;
         let partition = BeginQuorumEpochRequestPartition {
@@ -395,9 +395,23 @@ impl Node {
         true
     }
 
+    /// Kafka 3.9 has no pre-votes. A voter that has gone back to it raises its epoch, and then follows only a leader of a later one.
+    fn outbid(&mut self, request: &VoteRequestPartition) {
+        let is_voter = self
+            .applied
+            .voters
+            .iter()
+            .any(|it| it.key.id == request.replica_id && it.key != self.key);
+        let leads = self.active.as_ref().is_some_and(|active| !active.is_retiring);
+        if is_voter && leads && !request.pre_vote && request.replica_epoch < LeaderEpoch::MAX / 4 {
+            self.with_consensus(|consensus| consensus.campaign_after(request.replica_epoch));
+        }
+    }
+
     /// Decides a vote for a candidate of Kafka. The answer has to wait for the disk.
     pub fn vote(&mut self, request: &VoteRequestPartition) -> bool {
         self.note_candidate(request.replica_id);
+        self.outbid(request);
         let candidate =
             VoterKey { id: request.replica_id, directory_id: request.replica_directory_id };
         let is_addressed =

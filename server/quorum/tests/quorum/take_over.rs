@@ -5,7 +5,7 @@ use millrace_formats::types::{LeaderEpoch, NodeId};
 use millrace_protocol::messages::VoteRequest;
 use millrace_protocol::messages::vote::{VoteRequestPartition, VoteRequestTopic};
 
-use crate::cluster::{CLUSTER_ID, Cluster};
+use crate::cluster::{CLUSTER_ID, Cluster, running};
 use crate::kafka::{KAFKA, KafkaLeader, KafkaLog, directory};
 use crate::migration::{beside_kafka, kafka};
 
@@ -23,6 +23,13 @@ fn without_leader(voters: &[NodeId], epoch: LeaderEpoch) -> Cluster {
     cluster.run_for(20_000);
     assert!(!cluster.status(1).is_active, "there was no command");
     cluster
+}
+
+fn candidacy(replica_id: NodeId, replica_epoch: LeaderEpoch, pre_vote: bool) -> VoteRequest {
+    let partitions =
+        vec![VoteRequestPartition { replica_id, replica_epoch, pre_vote, ..Default::default() }];
+    let topics = vec![VoteRequestTopic { topic_name: "__cluster_metadata".into(), partitions }];
+    VoteRequest { topics, ..Default::default() }
 }
 
 fn takes_over(cluster: &mut Cluster, cluster_id: &str) -> bool {
@@ -62,16 +69,28 @@ fn no_node_takes_over_while_kafka_is_unreachable() {
 #[test]
 fn no_node_takes_over_from_a_candidate() {
     let mut cluster = without_leader(&[1, KAFKA], 2);
-    let partitions = vec![VoteRequestPartition {
-        replica_id: KAFKA,
-        replica_epoch: 2,
-        pre_vote: true,
-        ..Default::default()
-    }];
-    let topics = vec![VoteRequestTopic { topic_name: "__cluster_metadata".into(), partitions }];
-    let (process, request) =
-        (cluster.process(1).expect("it runs"), VoteRequest { topics, ..Default::default() });
+    let (process, request) = (cluster.process(1).expect("it runs"), candidacy(KAFKA, 2, true));
     process.env.clone().spawn(async move { drop(process.quorum.vote(request).await) });
     cluster.run_for(2_000);
     assert!(!takes_over(&mut cluster, CLUSTER_ID));
+}
+
+#[test]
+fn the_leader_passes_the_epoch_of_a_voter_that_has_gone_back_to_kafka_3() {
+    let (mut cluster, leader) = running([]);
+    let voter = leader % 3 + 1;
+    cluster.stop(voter);
+    for (id, pre_vote, passes) in
+        [(KAFKA, false, false), (voter, true, false), (voter, false, true)]
+    {
+        for _ in 0..10 {
+            let response =
+                cluster.on(leader, async move |it| it.vote(candidacy(id, 50, pre_vote)).await);
+            assert!(!response.topics[0].partitions[0].vote_granted);
+            cluster.run_for(100);
+        }
+        assert_eq!((cluster.leader(), cluster.status(leader).epoch == 51), (Some(leader), passes));
+    }
+    cluster.start(voter);
+    cluster.check_convergence();
 }

@@ -52,6 +52,8 @@ pub struct ProduceTrace {
     pub partitions: usize,
     /// Its main topic, if the console records it.
     pub topic: Option<MainTopic>,
+    /// Whether it has asked for the acknowledgement of other brokers.
+    pub awaits_followers: bool,
 }
 
 impl ProduceTrace {
@@ -151,6 +153,11 @@ pub struct StageMetrics {
     pub phases: RequestPhases,
 }
 
+/// The leader flushes while it waits for its followers, which is remote time in Kafka.
+const fn local_and_remote(ns: u64, awaits_followers: bool) -> [u64; 2] {
+    if awaits_followers { [0, ns] } else { [ns, 0] }
+}
+
 impl StageMetrics {
     /// Records a request whose response was just passed to the socket.
     pub fn record_response(&mut self, request: &CompletedRequest, now: Nanos) {
@@ -167,7 +174,14 @@ impl StageMetrics {
             CompletedRequest::Produce(trace) => self.phases.produce.record(now, || {
                 let [queued, admitted, started, flushed, rest] = trace.stage_durations(responded);
                 let blocked = sends.blocked_ns(trace.times.flushed).min(rest);
-                [queued, admitted + started + flushed, rest - blocked, blocked, sends.sending_ns()]
+                let [local, remote] = local_and_remote(flushed, trace.awaits_followers);
+                [
+                    queued,
+                    admitted + started + local,
+                    remote + rest - blocked,
+                    blocked,
+                    sends.sending_ns(),
+                ]
             }),
             CompletedRequest::Fetch(trace) => self.phases.fetch[usize::from(trace.is_follower)]
                 .record(now, || {
@@ -175,6 +189,15 @@ impl StageMetrics {
                     [queued, reading, trace.times.waited_ns.unwrap_or(0), rest, sends.sending_ns()]
                 }),
         }
+    }
+
+    /// Records a Produce request that has no stages, because it has failed or gets no response.
+    pub fn record_unstaged_produce(&mut self, received: Nanos, now: Nanos, awaits_followers: bool) {
+        self.phases.produce.record(now, || {
+            let [local, remote] =
+                local_and_remote(now.0.saturating_sub(received.0), awaits_followers);
+            [0, local, remote, 0, 0]
+        });
     }
 
     fn record_produce(&mut self, trace: &ProduceTrace, now: Nanos) {
@@ -198,6 +221,7 @@ mod tests {
             received: Nanos(received),
             times: AppendTimes { queued, admitted, write_started, flushed },
             correlation_id: 4,
+            awaits_followers: false,
             client_id: Some("me".into()),
             bytes: 100,
             partitions: 2,

@@ -1,26 +1,34 @@
 //! The series that nodes can have in a dialect.
 
-use millrace_protocol::ErrorCode;
+use millrace_protocol::{ApiKey, ErrorCode};
 
 use crate::bean::{Attribute, Group};
 use crate::dialect::Dialect;
 use crate::series::Series;
 use crate::snapshot::Readings;
-use crate::table::{ErrorBeans, GROUPS, RequestStageBeans, STAGED_REQUESTS, TopicBeans};
+use crate::table::{
+    ErrorBeans, FetcherBeans, GROUPS, RequestStageBeans, RequestTimeBeans, STAGED_REQUESTS,
+    TopicBeans,
+};
 
 /// Stands for any topic, partition or other value. Patterns for words and for numbers both match it.
 const ANY: &str = "987654321";
 /// The metrics of the exporter that come from no MBean, and that millrace has too.
-const OF_PROCESS: [&str; 5] = [
+const OF_PROCESS: [&str; 6] = [
     "process_cpu_seconds_total",
     "process_max_fds",
     "process_open_fds",
     "process_resident_memory_bytes",
     "process_start_time_seconds",
+    "process_threads",
 ];
 /// How the names of the metrics of a Kafka node usually begin.
 const PREFIXES: &str = "java_ jmx_ jvm_ process_ kafka_cluster_ kafka_controller_ kafka_coordinator_ kafka_log_ kafka_network_ \
                         kafka_server_ kafka_tier_ kafka_utils_";
+
+/// The requests that only controllers get.
+const UNTIMED: &str = "AllocateProducerIds AlterPartition AssignReplicasToDirs BeginQuorumEpoch BrokerHeartbeat BrokerRegistration \
+                       ControllerRegistration EndQuorumEpoch Envelope FetchSnapshot UpdateRaftVoter Vote";
 
 /// Answers whether a selector of PromQL can find a series.
 #[derive(Debug)]
@@ -60,7 +68,15 @@ impl Catalog {
         let allows = |(key, own): &(String, String)| {
             labels.iter().all(|it| it.0 != *key || fits(own, &it.1))
         };
-        Some(named.any(|series| series.labels.iter().all(allows)))
+        // Prometheus adds no such label, and the metadata log has no series.
+        let lacks = |series: &Series, (key, value): &(String, String)| {
+            ["topic", "partition"].contains(&key.as_str())
+                && !value.is_empty()
+                && (value == "__cluster_metadata" || series.labels.iter().all(|it| it.0 != *key))
+        };
+        Some(named.any(|series| {
+            series.labels.iter().all(allows) && !labels.iter().any(|it| lacks(series, it))
+        }))
     }
 }
 
@@ -73,7 +89,15 @@ fn fits(example: &str, text: &str) -> bool {
 
 /// The values of the tags of a group. The last tag is listed if Kafka has further values.
 fn examples(group: &Group) -> Vec<Vec<String>> {
+    let apis = || ApiKey::ALL.iter().map(|api| api.spec().name).chain(STAGED_REQUESTS);
+    if group.tags == ["request", "version"] {
+        return apis().map(|name| vec![name.to_owned(), ANY.to_owned()]).collect();
+    }
     let last = match group.name {
+        name if name == FetcherBeans::GROUP.name => vec!["Replica"],
+        name if name == RequestTimeBeans::GROUP.name => {
+            apis().filter(|name| !UNTIMED.split(' ').any(|it| it == *name)).collect()
+        }
         name if name == TopicBeans::GROUP.name => vec![ANY, ""],
         name if name == RequestStageBeans::GROUP.name => STAGED_REQUESTS.into(),
         name if name == ErrorBeans::GROUP.name => {

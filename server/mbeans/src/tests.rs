@@ -48,6 +48,10 @@ fn rules_select_and_name_attributes() {
         ("rules: [{pattern: Lag, name: taken}]", ""),
         ("rules: [{pattern: Lag, name: ''}, {}]", ""),
         ("rules: [{pattern: 'Nothing|(?i)MAXLAG', name: 1--a, valueFactor: 0.5}]", "_1_a 3.5"),
+        (
+            r"rules: [{pattern: '([\d-.]+)z[^,]{1,255}', name: $3}, {pattern: MaxLag, name: lag}]",
+            "lag 7",
+        ),
         ("rules: [{pattern: '(Min|Max)Lag(?!s)', name: $12}]\nlowercaseOutputName: yes", "max2 7"),
         (
             r"rules: [{pattern: ' (?<k>\w+)=(\w+)\>\<', name: a, labels: {'${k}': \$$2, e: ''}}]",
@@ -143,7 +147,7 @@ fn files_that_cannot_be_honoured_are_refused() {
     let aliases = format!("a: &a {}\nb: [{}]", "x".repeat(100_000), "*a,".repeat(1_000));
     for (file, cause) in [
         ("rules: [{pattern: '('}]", "rules[0].pattern is invalid"),
-        ("rules: [{pattern: a, name: $1}]", "no group"),
+        ("mutualTLS: true", "belongs in httpServer"),
         ("rules: [{name: a}]", "pattern is missing"),
         ("rules: 3", "must be a list"),
         ("words", "keys and values"),
@@ -213,6 +217,16 @@ fn the_catalog_knows_names_and_fixed_labels() {
         ("kafka_network_requestmetrics_localtimems", "request", "Produce", Some(true)),
         ("kafka_network_requestmetrics_localtimems", "request", "Metadata", Some(false)),
         ("kafka_network_requestmetrics_errors_total", "error", "NONE", Some(false)),
+        ("kafka_log_log_size", "topic", "__cluster_metadata", Some(false)),
+        ("kafka_network_requestmetrics_totaltimems", "request", "Metadata", Some(true)),
+        ("kafka_network_requestmetrics_totaltimems", "request", "BrokerHeartbeat", Some(false)),
+        (
+            "kafka_server_replicafetchermanager_maxlag",
+            "clientId",
+            "ReplicaAlterLogDirs",
+            Some(false),
+        ),
+        ("kafka_server_brokertopicmetrics_remotecopyerrors_total", "topic", "orders", Some(false)),
         ("process_open_fds", "job", "kafka", Some(true)),
         ("jvm_threads_current", "job", "kafka", Some(false)),
         ("node_load1", "job", "kafka", None),

@@ -66,8 +66,13 @@ fn compile(pattern: &str) -> Result<Box<Regex>, String> {
 }
 
 /// Rewrites the escapes that mean something else in Java, where classes such as `\w` have only ASCII characters.
-fn translate(pattern: &str) -> String {
-    let literal = |c: char| format!("\\x{{{:x}}}", u32::from(c));
+#[must_use]
+pub fn translate(pattern: &str) -> String {
+    let literal = |c: char| match c {
+        '<' | '>' | ':' => c.to_string(),
+        '.' | '-' | '(' | ')' | '[' | ']' => format!("\\{c}"),
+        _ => format!("\\x{{{:x}}}", u32::from(c)),
+    };
     let (mut result, mut rest) = (String::new(), pattern);
     while let Some((before, after)) = rest.split_once('\\') {
         result.push_str(before);

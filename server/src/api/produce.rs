@@ -125,6 +125,10 @@ pub(super) fn start(
         if let Some(tally) = ctx.activity.request(&meta, Role::Producer, now) {
             count_batches(&tally, acks, &topics, &results);
         }
+        let awaits_followers = acks == -1 && ctx.config.cluster.is_some();
+        if times.is_none() || acks == 0 {
+            ctx.stages.borrow_mut().record_unstaged_produce(received, now(), awaits_followers);
+        }
         let frame = match respond(&ctx, &meta, (acks, throttle_time_ms), &mut topics, &results) {
             Ok(Some(frame)) => frame,
             Ok(None) => return Outcome::NoResponse,
@@ -135,7 +139,16 @@ pub(super) fn start(
         let (partitions, topic) = (results.len(), meta.peer.activity.take_main_topic());
         Outcome::Produced(
             frame,
-            ProduceTrace { received, times, correlation_id, client_id, bytes, partitions, topic },
+            ProduceTrace {
+                received,
+                times,
+                correlation_id,
+                client_id,
+                bytes,
+                partitions,
+                topic,
+                awaits_followers,
+            },
         )
     })))
 }

@@ -21,7 +21,7 @@ impl Gauge {
         self.0.fetch_add(count, Ordering::Relaxed);
     }
 
-    fn set(&self, value: impl TryInto<i64>) {
+    pub(crate) fn set(&self, value: impl TryInto<i64>) {
         self.0.store(value.try_into().unwrap_or(i64::MAX), Ordering::Relaxed);
     }
 }

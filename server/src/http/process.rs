@@ -53,8 +53,31 @@ pub(super) fn disk_bytes() -> [Option<u64>; 2] {
     ["read_bytes:", "write_bytes:"].map(|name| named_field(&text, name))
 }
 
-/// How long the threads whose name has this start have run or waited for a core, on average.
-pub(super) fn mean_busy_ns(name_start: &str) -> Option<u64> {
+/// How long some threads have run or waited for a core.
+#[derive(Default)]
+pub(super) struct BusyTimes {
+    last_ns: BTreeMap<String, u64>,
+    busiest_ns: u64,
+}
+
+impl BusyTimes {
+    /// For the threads whose name has this start: their mean, and the sum of the busiest one between each two calls. Nanoseconds.
+    pub(super) fn update(&mut self, name_start: &str) -> Option<[u64; 2]> {
+        self.add(busy_ns(name_start)?)
+    }
+
+    fn add(&mut self, current: BTreeMap<String, u64>) -> Option<[u64; 2]> {
+        let added = current
+            .iter()
+            .map(|(name, ns)| ns.saturating_sub(self.last_ns.get(name).copied().unwrap_or(0)));
+        self.busiest_ns += added.max()?;
+        let mean = current.values().sum::<u64>() / current.len() as u64;
+        self.last_ns = current;
+        (mean > 0).then_some([mean, self.busiest_ns])
+    }
+}
+
+fn busy_ns(name_start: &str) -> Option<BTreeMap<String, u64>> {
     let mut by_name = BTreeMap::new();
     for thread in fs::read_dir("/proc/self/task").ok()?.flatten() {
         let read = |file| fs::read_to_string(thread.path().join(file)).ok();
@@ -66,12 +89,19 @@ pub(super) fn mean_busy_ns(name_start: &str) -> Option<u64> {
             by_name.insert(name, times.split(' ').take(2).flat_map(str::parse::<u64>).sum::<u64>());
         }
     }
-    by_name.values().sum::<u64>().checked_div(by_name.len() as u64).filter(|ns| *ns > 0)
+    Some(by_name)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_busiest_thread_can_change() {
+        let mut times = BusyTimes::default();
+        let mut add = |a, b| times.add([("a".to_owned(), a), ("b".to_owned(), b)].into());
+        assert_eq!([add(100, 0), add(100, 40)], [Some([50, 100]), Some([70, 140])]);
+    }
 
     #[test]
     fn proc_files_are_parsed() {

@@ -56,6 +56,8 @@ const JSON: &str = "application/json";
 const DEPRECATED_STAGES: &str = "stage_names=deprecated";
 /// The query parameter of `/metrics` that selects only what the JMX exporter would serve.
 const ONLY_JMX: &str = "only=jmx";
+/// The query parameter of `/metrics` that omits Kafka's MBeans.
+const ONLY_OWN: &str = "only=own";
 /// The query parameter of `/readyz` that also requires the replicas of the broker to be in sync.
 const IN_SYNC: &str = "replicas=in-sync";
 
@@ -278,8 +280,15 @@ async fn metrics(
         put_process(&mut out);
         return metrics_response(page.scrape(&broker, out).await);
     }
+    let mut complete = |reports: &[ShardReport], own: Exposition| {
+        if has_parameter(&uri, ONLY_OWN) {
+            own.finish()
+        } else {
+            page.render(&broker, reports, own)
+        }
+    };
     if broker.controller.get().is_some() && broker.running.get().is_none() {
-        return metrics_response(Ok(page.render(&broker, &[], controller_exposition(&broker))));
+        return metrics_response(Ok(complete(&[], controller_exposition(&broker))));
     }
     let groups_max = broker.config.millrace.metrics_partitions_max;
     let content = ReportContent::Inventory { groups_max };
@@ -293,7 +302,7 @@ async fn metrics(
         Err(silent) => return plain_text(StatusCode::SERVICE_UNAVAILABLE, &silent.to_string()),
     }
     broker.note_truncation(view.is_truncated());
-    let mut text = page.render(&broker, &reports, exposition(&broker, &reports, &view));
+    let mut text = complete(&reports, exposition(&broker, &reports, &view));
     // Series under both names would count twice in sums over the stages, so the scraper has to choose.
     if has_parameter(&uri, DEPRECATED_STAGES) {
         for (old, new) in deprecated::aliases(Place::StageLabel) {

@@ -91,7 +91,7 @@ impl Phases {
 /// The times of the requests of one shard since the start.
 #[derive(Debug, Clone, Default)]
 pub struct RequestPhases {
-    /// Of durable Produce requests.
+    /// Of Produce requests.
     pub produce: Phases,
     /// Of the fetches of consumers, and of followers.
     pub fetch: [Phases; 2],

@@ -126,6 +126,7 @@ mod tests {
     #[test]
     fn long_client_id_is_truncated_between_characters() {
         let trace = ProduceTrace {
+            awaits_followers: false,
             received: Nanos(0),
             times: millrace_engine::shard::stages::AppendTimes::queued(Nanos(0)),
             correlation_id: 1,

@@ -88,9 +88,16 @@ def incidents(context: Context, cluster: Cluster) -> Iterator[dict[str, tuple[fl
            'totalproducerequests_total{topic="orders"': (20, 20), 'totaltimems_count_total{request="Produce"': (20, 20),
            'localtimems{quantile="0.50",request="Produce"': (0.001, 5000), 'current_state="leader"': (1, 1),
            'remotetimems{quantile="0.999",request="FetchFollower"': (1, 20000), "handleravgidle_percent": (0.001, 2 + controllers)}
+    from confluent_kafka import Producer
+    late = Producer({"bootstrap.servers": first.bootstrap, "request.timeout.ms": 500, "retries": 0, **confluent.QUIET})
+    late.produce("risky", b"in time", partition=0)
+    late.flush(60)
     second.freeze()
+    late.produce("risky", b"late", partition=0)
+    late.flush(60)
     confluent.produce(context, "risky", [(0, b"lost")], **{"enable.idempotence": False, "acks": 1})
-    yield {"underreplicatedpartitions": (4, 4), "partition_underminisr": (2, 2), "isrshrinks": (1, 4),
+    yield {'remotetimems{quantile="0.999",request="Produce"': (400, many),
+           "underreplicatedpartitions": (4, 4), "partition_underminisr": (2, 2), "isrshrinks": (1, 4),
            "offlinepartitionscount": (controllers, controllers), "imbalancecount": (2 * controllers, 3 * controllers)}
     first.kill()
     second.resume()
@@ -98,7 +105,7 @@ def incidents(context: Context, cluster: Cluster) -> Iterator[dict[str, tuple[fl
     first.start()
     yield {"isrexpands": (4, many), "underreplicatedpartitions": (0, 0), "offlinepartitionscount": (0, 0)}
     shutil.move(first.log_dirs[1], context.work / "removed")
-    yield {"offlinelogdirectorycount": (1, 1)}
+    yield {"offlinelogdirectorycount": (1, 1), "offlinereplicacount": (1, many)}
 
 
 def is_frozen(node: Node) -> bool:

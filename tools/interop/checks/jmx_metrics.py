@@ -30,6 +30,8 @@ def default_names(context: Context) -> None:
         create_activity(context, broker)
         text = probe(port, "/metrics")[1]
         full, only = parse(text), parse(probe(port, "/metrics?only=jmx")[1])
+        own = probe(port, "/metrics?only=own")[1]
+    expect("millrace_" in own and "brokerstate" not in own, "only=own does not select the own metrics")
     families = [line.split()[2] for line in text.splitlines() if line.startswith("# TYPE")]
     expect(len(families) == len(set(families)), "a family is repeated")
     for page in (full, only):

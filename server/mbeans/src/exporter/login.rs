@@ -2,6 +2,7 @@
 
 use std::num::NonZeroU32;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::digest::{self, Digest, SHA1_FOR_LEGACY_USE_ONLY, SHA256, SHA512};
@@ -25,6 +26,8 @@ pub struct BasicLogin {
     hashed: Option<(Method, String, Vec<u8>)>,
     /// The digest of the password, once it is known. From then on, wrong passwords cost no derivation.
     known: OnceLock<Digest>,
+    /// The start of the digest of the last wrong password, which a scraper may repeat.
+    refused: AtomicU64,
 }
 
 impl BasicLogin {
@@ -32,8 +35,12 @@ impl BasicLogin {
         let basic = authentication.section("basic")?;
         authentication.refuse_unread()?;
         let mut basic = basic.ok_or_else(|| authentication.problem("basic", "is missing"))?;
-        let mut login =
-            Self { user: basic.required("username")?, hashed: None, known: OnceLock::new() };
+        let mut login = Self {
+            user: basic.required("username")?,
+            hashed: None,
+            known: OnceLock::new(),
+            refused: AtomicU64::new(0),
+        };
         match basic.text("algorithm")?.filter(|name| !name.eq_ignore_ascii_case("plaintext")) {
             None => login.known = sha256(&basic.required("password")?).into(),
             Some(name) => {
@@ -50,7 +57,12 @@ impl BasicLogin {
     /// Checks credentials. Until the first success, this can take seconds.
     #[must_use]
     pub fn accepts(&self, user: &str, password: &str) -> bool {
-        if self.known.get().is_none() && self.matches_hash(password) {
+        let start =
+            u64::from_le_bytes(*sha256(password).as_ref().first_chunk().expect("it has 32 bytes"));
+        if self.known.get().is_none()
+            && self.refused.swap(start, Ordering::Relaxed) != start
+            && self.matches_hash(password)
+        {
             self.known.get_or_init(|| sha256(password));
         }
         let is_digest_of = |known: &Digest, text| {

@@ -148,8 +148,11 @@ fn parse(text: &str, is_version_0: bool) -> Result<ExporterConfig, String> {
     let start_delay_s = root.number("startDelaySeconds")?.unwrap_or(0);
     let has_process_metrics = !root.flag("excludeJvmMetrics")?;
     // An open port must not result from a mistake in the name or the indentation of its protection.
-    let is_protection =
-        |key: &String| ["http", "auth", "basic"].iter().any(|it| key.to_lowercase().contains(it));
+    let is_protection = |key: &String| {
+        ["http", "auth", "basic", "ssl", "tls", "store"]
+            .iter()
+            .any(|it| key.to_lowercase().contains(it))
+    };
     unknown_keys.extend(root.unread());
     if let Some(key) = unknown_keys.iter().find(|key| is_protection(key)) {
         return Err(format!(
@@ -158,6 +161,7 @@ fn parse(text: &str, is_version_0: bool) -> Result<ExporterConfig, String> {
     }
     let mut warnings: Vec<_> =
         unknown_keys.iter().map(|key| format!("{key:?} is unknown")).collect();
+    warnings.extend(rules.faults());
     if server.has_alias {
         warnings.push(
             "httpServer.ssl.certificate.alias selects no key: keep only one in the key store"

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use fancy_regex::{Expr, Regex, RegexBuilder};
+use millrace_security::java_regex::translate;
 
-const COMPILED_BYTES_MAX: usize = 256 << 10;
+const COMPILED_BYTES_MAX: usize = 1 << 20;
 const SHAPES_MAX: usize = 256;
 /// An expansion is truncated after this many bytes, because each series keeps its own.
 const EXPANSION_BYTES_MAX: usize = 4_096;
@@ -26,11 +27,7 @@ pub struct Pattern {
 
 impl Pattern {
     pub fn new(source: &str) -> Result<Self, String> {
-        // In Java, `\w` is ASCII, and `\<` is no word boundary.
-        let convert = |part: &str| {
-            part.replace(r"\w", "[0-9A-Za-z_]").replace(r"\<", "<").replace(r"\>", ">")
-        };
-        let source = source.split(r"\\").map(convert).collect::<Vec<_>>().join(r"\\");
+        let source = translate(source);
         let tree = Expr::parse_tree(&source).map_err(|error| error.to_string())?;
         let regex = RegexBuilder::new(&format!("^.*(?:{source}).*$"))
             .delegate_size_limit(COMPILED_BYTES_MAX)
@@ -43,7 +40,8 @@ impl Pattern {
         let plain = source.replace("0-9", "").replace("(?:", "(").replace("[^:]", ".");
         let names_digits = plain.contains(|c: char| c.is_ascii_digit()) || plain.contains(r"\k");
         Ok(Self {
-            regex: regex.map_err(|error| error.to_string())?,
+            regex: regex
+                .map_err(|error| format!("it is too large, or has unknown syntax ({error})"))?,
             required: required.filter(|texts| !texts.is_empty()).collect(),
             by_shape: (!names_digits).then(BTreeMap::new),
             tests_value: plain
@@ -72,7 +70,7 @@ impl Pattern {
         known.entry(shape.collect()).or_insert_with(search).clone()
     }
 
-    /// Parses a text that refers to groups with `$1` or `${name}`. As in the exporter, these must exist.
+    /// Parses a text that refers to groups with `$1` or `${name}`. These must exist.
     pub fn template(&self, mut text: &str) -> Result<Template, String> {
         let mut pieces = Vec::new();
         while let Some(at) = text.find(['$', '\\']) {
@@ -129,7 +127,7 @@ fn collect_required(expr: &Expr, required: &mut Vec<Vec<String>>) {
 }
 
 /// Texts, each of which a group may follow.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Template(Vec<(String, Option<usize>)>);
 
 impl Template {

@@ -24,6 +24,8 @@ struct Rule {
     is_snake_case: bool,
     /// With `cache`, the pattern sees a placeholder instead of the value.
     hides_value: bool,
+    /// The exporter notices a wrong reference only when the rule matches, so files in use can have one.
+    fault: Option<String>,
 }
 
 impl Rule {
@@ -32,20 +34,25 @@ impl Rule {
         let pattern = Pattern::new(source.as_deref().unwrap_or_default());
         let pattern =
             pattern.map_err(|cause| rule.problem("pattern", &format!("is invalid: {cause}")))?;
-        let parse = |section: &Section, key: &str, text: &str| {
-            pattern
-                .template(text)
-                .map_err(|cause| section.problem(key, &format!("is invalid: {cause}")))
+        let mut fault = None;
+        let mut parse = |section: &Section, key: &str, text: &str| {
+            pattern.template(text).unwrap_or_else(|cause| {
+                fault = Some(
+                    section
+                        .problem(key, &format!("is invalid, so the rule makes no series: {cause}")),
+                );
+                Template::default()
+            })
         };
         let [name, help, value] = ["name", "help", "value"].map(|key| {
             let text = rule.text(key)?.filter(|text| key != "value" || !text.is_empty());
-            text.map(|text| parse(rule, key, &text)).transpose()
+            Ok::<_, String>(text.map(|text| parse(rule, key, &text)))
         });
         let (name, help, value) = (name?, help?, value?);
         let (mut section, mut labels) = (rule.section("labels")?.unwrap_or_default(), Vec::new());
         for key in section.keys() {
             let text = section.text(&key)?.unwrap_or_default();
-            labels.push((parse(&section, &key, &key)?, parse(&section, &key, &text)?));
+            labels.push((parse(&section, &key, &key), parse(&section, &key, &text)));
         }
         if name.is_none() && (help.is_some() || !labels.is_empty()) {
             return Err(rule.problem("name", "is missing, which help and labels need"));
@@ -70,6 +77,7 @@ impl Rule {
             metric_type,
             is_snake_case,
             hides_value,
+            fault,
         })
     }
 
@@ -79,6 +87,7 @@ impl Rule {
         attribute: Attribute<'_>,
         expand: &dyn Fn(&Template) -> String,
     ) -> Option<Series> {
+        self.fault.is_none().then_some(())?;
         let (name, labels) = match &self.name {
             Some(name) => (
                 expand(name),
@@ -111,6 +120,10 @@ pub struct Rules {
 }
 
 impl Rules {
+    pub(super) fn faults(&self) -> impl Iterator<Item = String> {
+        self.list.iter().filter_map(|rule| rule.fault.clone())
+    }
+
     pub(super) fn read(
         root: &mut Section,
         is_version_0: bool,

@@ -12,7 +12,7 @@ use millrace_mbeans::{Reading, Snapshot};
 
 use super::AdminState;
 use super::group_counts::GroupCounts;
-use super::process::{disk_bytes, mean_busy_ns};
+use super::process::{BusyTimes, disk_bytes};
 use super::queue::ShardReport;
 use super::tiering_metrics::put_tiering_beans;
 use crate::controller::report::{ControllerGauges, ControllerReport};
@@ -23,20 +23,22 @@ const RUNNING: u64 = 3;
 const SHUTTING_DOWN: u64 = 7;
 
 /// `reports` is empty unless a broker is running.
-pub(super) fn snapshot(node: &AdminState, reports: &[ShardReport], uptime: Duration) -> Snapshot {
+pub(super) fn snapshot(
+    node: &AdminState,
+    reports: &[ShardReport],
+    uptime: Duration,
+    busy: &mut BusyTimes,
+) -> Snapshot {
     let mut out = Snapshot::default();
     let has_broker = node.config.has_broker();
     if has_broker {
         put_server(&mut out, node);
     }
-    let busy_ns = mean_busy_ns(if has_broker { "shard-" } else { "controller" });
-    let idle_ns = busy_ns.map(|ns| {
-        Reading::Number(uptime.saturating_sub(Duration::from_nanos(ns)).as_secs_f64() * 1e9)
-    });
-    out.put(
-        [],
-        ThreadBeans { network_idle_ns: idle_ns.clone().into(), handler_idle_ns: idle_ns.into() },
-    );
+    let idle =
+        |ns| Reading::Number(uptime.saturating_sub(Duration::from_nanos(ns)).as_secs_f64() * 1e9);
+    if let Some([mean, busiest]) = busy.update(if has_broker { "shard-" } else { "controller" }) {
+        out.put([], ThreadBeans { network_idle_ns: idle(mean), handler_idle_ns: idle(busiest) });
+    }
     requests::put_counts(&mut out, &node.counters);
     if let Some(controller) = node.controller.get() {
         put_controller(&mut out, &controller.gauges);
@@ -44,7 +46,9 @@ pub(super) fn snapshot(node: &AdminState, reports: &[ShardReport], uptime: Durat
     }
     let Some(first) = reports.first() else { return out };
     if node.controller.get().is_none() && node.config.cluster.is_none() {
-        put_controller(&mut out, &ControllerGauges::of_single_node(&first.image));
+        let gauges = ControllerGauges::of_single_node(&first.image);
+        gauges.offline_partitions.set(reports.iter().map(replicas::offline).sum::<usize>());
+        put_controller(&mut out, &gauges);
     }
     put_broker(&mut out, node, first, reports);
     replicas::put(&mut out, node, reports);

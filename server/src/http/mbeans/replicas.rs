@@ -60,6 +60,12 @@ impl Replica<'_> {
     }
 }
 
+/// The replicas that a shard cannot serve. Those of a failed log directory stay open.
+pub(super) fn offline(ShardReport { stats, .. }: &ShardReport) -> usize {
+    stats.partitions_failed
+        + if stats.is_offline { stats.partitions_open + stats.partitions_opening } else { 0 }
+}
+
 pub(super) fn put(out: &mut Snapshot, node: &AdminState, reports: &[ShardReport]) {
     let (mut replicas, mut partitions) = (Vec::new(), 0_usize);
     for report in reports {
@@ -88,8 +94,8 @@ pub(super) fn put(out: &mut Snapshot, node: &AdminState, reports: &[ShardReport]
     let timeout_ms_max = node.config.transactions.coordinator.timeout_ms_max.into();
     let beans = ReplicaBeans {
         partitions: partitions.into(),
-        leaders: sum(&|it| it.stats.replication.leaders),
-        offline: sum(&|it| it.stats.partitions_failed),
+        leaders: sum(&|it| if it.stats.is_offline { 0 } else { it.stats.replication.leaders }),
+        offline: sum(&offline),
         under_replicated: sum(&|it| it.stats.replication.under_replicated),
         under_min_in_sync: sum(&|it| it.stats.replication.under_min_in_sync),
         at_min_in_sync: replicas.iter().filter(|it| it.is_at_min_in_sync()).count().into(),

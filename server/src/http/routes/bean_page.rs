@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use crate::http::AdminState;
 use crate::http::mbeans::snapshot;
+use crate::http::process::BusyTimes;
 use crate::http::prometheus::Exposition;
 use crate::http::queue::{ReportContent, ShardReport, ShardUnresponsive};
 
@@ -17,11 +18,16 @@ pub(super) type SharedPage = Arc<Mutex<BeanPage>>;
 pub(super) struct BeanPage {
     pub renderer: Renderer,
     started: Instant,
+    busy: BusyTimes,
 }
 
 impl BeanPage {
     pub fn new(dialect: Dialect) -> Self {
-        Self { renderer: Renderer::new(dialect), started: Instant::now() }
+        Self {
+            renderer: Renderer::new(dialect),
+            started: Instant::now(),
+            busy: BusyTimes::default(),
+        }
     }
 
     /// Completes `out` with the families that it lacks.
@@ -34,7 +40,7 @@ impl BeanPage {
         let (uptime, taken) = (self.started.elapsed(), out.names().to_vec());
         let mut page = out.finish();
         self.renderer.render(
-            snapshot(node, reports, uptime),
+            snapshot(node, reports, uptime, &mut self.busy),
             uptime.as_secs_f64(),
             &taken,
             &mut page,

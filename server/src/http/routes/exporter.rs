@@ -118,7 +118,7 @@ async fn respond(State(exporter): State<Arc<Exporter>>, uri: axum::http::Uri) ->
     let Exporter { node, file, server, .. } = &*exporter;
     match uri.path() {
         HEALTH_PATH => return plain_text(StatusCode::OK, "Exporter is healthy."),
-        "/" if file.is_version_0 => {}
+        _ if file.is_version_0 => {}
         path if path.trim_end_matches('/') == server.path.trim_end_matches('/') => {}
         _ => return plain_text(StatusCode::NOT_FOUND, &format!("not found: use {}", server.path)),
     }

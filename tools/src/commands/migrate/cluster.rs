@@ -76,7 +76,7 @@ pub(super) fn check(survey: &mut Survey<'_>, report: &mut Report) -> Facts {
         }
     }
     check_clients(survey, report);
-    let message = "there is no JMX, records are flushed before they are acknowledged, and some details differ";
+    let message = "JMX metrics are only for Prometheus, records are flushed before they are acknowledged, and some details differ";
     report.add(Severity::Differs, CLUSTER, message).remedy("read docs/concepts/differences.md");
     Facts { nodes, acl_count: count_acls(survey, report), predates_kafka_4, tiered_topic: None }
 }

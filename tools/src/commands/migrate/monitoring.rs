@@ -75,6 +75,11 @@ fn dialect(path: Option<PathBuf>, report: &mut Report) -> Option<Dialect> {
             Err(why) => _ = report.add(Severity::NoEffect, MONITORING, why),
         }
     }
+    if path.is_some() && file.is_none() {
+        report
+            .add(Severity::NotChecked, MONITORING, "the version of the JMX exporter is unknown, and is taken to be 1.0 or later")
+            .remedy("for an older one, which makes other names, run this command with the node's KAFKA_OPTS");
+    }
     let is_version_0 = file.as_ref().is_some_and(|it| it.is_version_0);
     let Some(file) = path.map(|path| ExporterFile { path, is_version_0 }).or(file) else {
         return Some(Dialect::Strimzi);

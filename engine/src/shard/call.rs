@@ -38,6 +38,9 @@ use super::log_dir_moves::{
     MoveStep, OpenMovedPartition, ReserveShard,
 };
 pub use super::replication::log_summaries::SummarizeLogs;
+pub use super::replication::mirroring::{
+    ChangeMirrored, InspectMirrored, MirrorError, MirrorItem, MirrorStep, MirroredLog,
+};
 use super::replication::repairs::{BeginRepair, FinishRepair, RepairStart};
 pub use super::replication::{
     AwaitFollowed, Fetched, FollowedPartition, GetReplicaPositions, Replicate, ReplicateItem,
@@ -127,6 +130,10 @@ typed_calls! {
     AwaitFollowed(AwaitFollowed) -> Vec<FollowedPartition>,
     /// Returns where to continue to fetch from leaders. Waits until the partitions are open.
     GetReplicaPositions(GetReplicaPositions) -> Vec<Result<ReplicaPosition, ReplicationError>>,
+    /// Changes the logs of mirrored partitions that this broker leads.
+    ChangeMirrored(ChangeMirrored) -> Vec<Result<(), MirrorError>>,
+    /// Describes these logs. A result is `None` unless the partition is open, and this broker leads it.
+    InspectMirrored(InspectMirrored) -> Vec<Option<MirroredLog>>,
     /// Describes the logs of partitions without a leader. A result is `None` while its log may still change.
     SummarizeLogs(SummarizeLogs) -> Vec<Option<LogReport>>,
     /// Moves a partition to another log directory. The reply comes when the move has started.

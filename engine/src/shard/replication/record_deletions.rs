@@ -51,7 +51,8 @@ impl Shard {
         let absence = self.unavailable_reason(request.partition);
         let partition = self.partition_mut(request.partition).ok_or(absence)?;
         partition.check_leader(-1)?;
-        if partition.config.cleanup_policy.compact && !partition.config.cleanup_policy.delete {
+        let policy = partition.config.cleanup_policy;
+        if (policy.compact && !policy.delete) || partition.config.is_mirrored {
             return Err(ReadError::Policy);
         }
         let high_watermark = partition.offsets.high_watermark();

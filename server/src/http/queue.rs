@@ -234,6 +234,7 @@ async fn report(ctx: &Rc<Broker>, content: ReportContent) -> ShardReport {
         Vec::new()
     };
     let stats = *ctx.client.call(shard, GetStats).await;
+    ctx.metrics.publish_calls(ctx.client.stats());
     let stages = ctx.stages.borrow();
     ShardReport {
         shard,

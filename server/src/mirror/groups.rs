@@ -35,11 +35,12 @@ pub(crate) async fn list(
     Ok(groups.collect())
 }
 
-/// The offsets of a group by topic.
+/// The offsets of a group by topic. `copied` returns an offset that the source's partition had reached before this call.
 pub(crate) async fn offsets(
     source: &Source,
     coordinator: &NodeConnection,
     group: &SourceGroup,
+    copied: &dyn Fn(&str, i32) -> Option<Offset>,
 ) -> Result<Vec<(Str, Vec<OffsetCommitPartition>)>, String> {
     let group_id = Str::from(&group.name);
     let check = |code| check(|| format!("the offsets of group {:.200}", group.name), code);
@@ -68,11 +69,18 @@ pub(crate) async fn offsets(
     let response = source.call(coordinator, &DescribeShareGroupOffsetsRequest { groups }).await?;
     response.groups.iter().try_for_each(|group| check(group.error_code))?;
     let topics = response.groups.into_iter().flat_map(|group| group.topics).map(|topic| {
-        let partitions = topic
-            .partitions
-            .iter()
-            .map(|it| entry(it.error_code, it.partition_index, it.start_offset, None));
-        Ok((topic.topic_name, partitions.collect::<Result<_, _>>()?))
+        let partitions = topic.partitions.iter().map(|it| {
+            // Kafka's start offset does not pass the last acknowledged records until further ones are acknowledged.
+            let finished = copied(&topic.topic_name, it.partition_index)
+                .filter(|_| it.lag == 0 && it.start_offset >= 0);
+            entry(
+                it.error_code,
+                it.partition_index,
+                it.start_offset.max(finished.unwrap_or(-1)),
+                None,
+            )
+        });
+        Ok((topic.topic_name.clone(), partitions.collect::<Result<_, _>>()?))
     });
     topics.collect()
 }

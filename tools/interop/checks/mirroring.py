@@ -12,6 +12,7 @@ from console_api import Console
 
 from . import confluent
 from .health_views import ADMIN, expect_agreement, watched
+from .many_shards import calls_between_shards, metric
 from .mirror import OPTIONS, SETTINGS, WAIT_SECONDS, Mirror, Side, node, records, write
 from .topic_policies import change_setting, error_of
 
@@ -247,3 +248,32 @@ def compaction_and_tiering(context: Context) -> None:
         write(source, "events", 10)
         copy.start()
         mirror.await_copy("events")
+
+
+@check("mirroring: with 31 shards, records need no calls between shards, and one connection for each shard", **OPTIONS)
+def counts(context: Context) -> None:
+    shards, partitions, rounds = 31, 62, 5
+    with watched(node(context, "source")) as source, watched(node(context, "copy", {"millrace.shards": shards})) as copy:
+        def stored() -> int:
+            return sum(metric(copy, "kafka_log_log_logendoffset", "orders"))
+
+        def sent() -> int:
+            """The first shard calls the others for each scrape."""
+            return sum(metric(copy, "millrace_cross_shard_calls_sent_total", 'shard="[1-9]'))
+
+        def copy_more(records: int) -> int:
+            """Returns the calls between shards."""
+            goal, calls = stored() + records, sent()
+            write(source, "orders", records, partitions)
+            confluent.until(lambda: stored() == goal, lambda: f"{stored()} of {goal} records are copied", WAIT_SECONDS)
+            return sent() - calls
+        confluent.create(source, "orders", partitions)
+        mirror = Mirror(context, source, copy, {"mirror.refresh.interval.ms": 3_600_000})
+        mirror.start()
+        calls = [copy_more(partitions) for _ in range(rounds)]
+        connections = sum(metric(source, "millrace_connections"))
+        # The work of the start may last for some rounds.
+        expect(min(calls) == 0, f"calls between shards in each round: {calls}")
+        earlier = calls_between_shards(copy)
+        confluent.until(lambda: calls_between_shards(copy) > earlier, "the metrics lack the calls of shards without requests")
+        expect(shards <= connections <= shards + 4, f"the source has {connections} connections")

@@ -110,8 +110,8 @@ def from_secured(context: Context) -> None:
         run([storage_tool(), "configs", "--bootstrap-server", source.bootstrap, "--alter", "--group", "workers", "--add-config",
              "share.auto.offset.reset=earliest"])
         take_jobs(source, 3)
-        write(source, "jobs", 2, text="waiting")
         switch_applications(context, source, copy, site.authority.trust | {
             "bootstrap.servers": f"127.0.0.1:{port}", "security.protocol": "SASL_SSL", "sasl.mechanism": mechanism,
             "sasl.jaas.config": jaas(mechanism, username="mirror", password=password("mirror"))})
+        write(copy, "jobs", 2, text="waiting")
         expect(take_jobs(copy, 2) == ["waiting 0", "waiting 1"], "the queue does not continue")

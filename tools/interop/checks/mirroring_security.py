@@ -45,7 +45,7 @@ def expect_acls_to_follow(mirror: Mirror, topic: str) -> None:
     confluent.until(lambda: readers() == {"User:local"}, lambda: f"revoked ACLs: {readers()}", WAIT_SECONDS)
 
 
-@check("mirroring: each login works, mistakes change nothing, and no secret is shown", **OPTIONS | {"needs": ("venv", "openssl")})
+@check("mirroring: each login works, mistakes change nothing, and no password is shown", **OPTIONS | {"needs": ("venv", "openssl")})
 def logins(context: Context) -> None:
     site, store = Site(context), context.work / "store"
     settings = AUTHORIZER | object_store.directory(store) | {
@@ -64,7 +64,7 @@ def logins(context: Context) -> None:
         mirror.command("--create", *mirror.configuration(plain))
         as_user = Mirror(context, copy, SimpleNamespace(bootstrap=all_logins[0].address))
         for action in ("--delete", "--describe"):
-            as_user.expect_refusal("uthorization", action, "--command-config", mirror.file)
+            as_user.expect_refusal("not authorized", action, "--command-config", mirror.file)
         confluent.create(source, "private")
         for cause, operation in (("matches no topic", "DESCRIBE"), ("permission Read", "READ"), ("permission DescribeConfigs", "WRITE")):
             mirror.expect_refusal(cause, "--start", "--topics", "private" if operation == "DESCRIBE" else ".*")
@@ -97,6 +97,7 @@ def with_kerberos(context: Context) -> None:
         with source, node(context, "copy", {"millrace.mirror.files.dir": realm.keytab("alice").parent}) as copy:
             confluent.create(source, "orders")
             write(source, "orders", 3)
+            grant(source, "TOPIC", "orders", "alice", "ALL")
             mirror = Mirror(context, source, copy, {
                 "bootstrap.servers": f"localhost:{ports['SECURE']}", "security.protocol": "SASL_PLAINTEXT",
                 "sasl.kerberos.service.name": "kafka", "sasl.jaas.config": realm.jaas("alice")})

@@ -75,11 +75,26 @@ impl Pass<'_> {
             create_if_missing(self.broker, CONSUMER_OFFSETS).await?;
         }
         listed.retain(|group| !self.is_coordinated_elsewhere(&group.name));
+        let (image, has_queues) = (self.broker.image(), listed.iter().any(|group| group.is_share));
+        let topics = MirroredTopic::of_mirror(&image.configs, &self.runner.name)
+            .take_while(|_| has_queues)
+            .filter_map(|it| image.topics.by_name(it.name));
+        let ids = topics.flat_map(|topic| {
+            topic
+                .partitions
+                .iter()
+                .map(|it| TopicPartition { topic_id: topic.id, partition: it.index })
+        });
+        let stable = self.ends_of(ids.collect(), Isolation::Committed).await;
+        let copied = |topic: &str, partition| {
+            stable.get(&TopicPartition { topic_id: image.topics.id_of(topic)?, partition })?.ok()
+        };
         let mut result = Ok(());
         for chunk in listed.chunks(GROUPS_AT_ONCE) {
-            let replies =
-                join_all(chunk.iter().map(|group| groups::offsets(source, &coordinator, group)))
-                    .await;
+            let replies = join_all(
+                chunk.iter().map(|group| groups::offsets(source, &coordinator, group, &copied)),
+            )
+            .await;
             let mut copies = Vec::new();
             for (group, reply) in chunk.iter().zip(replies) {
                 match reply {
@@ -133,12 +148,17 @@ impl Pass<'_> {
     async fn find_ends(&self, topics: impl Iterator<Item = &OffsetCommitTopic>) {
         let ids = topics.flat_map(|topic| topic.partitions.iter().map(|it| id_of(topic, it)));
         let missing = BTreeSet::from_iter(ids.filter(|id| !self.ends.borrow().contains_key(id)));
-        let deadline =
-            self.broker.client.env().now().plus_ms(log_ends::WAIT_MS + missing.len() as u64);
-        let found =
-            log_ends::find(self.broker, Vec::from_iter(missing), Isolation::Uncommitted, deadline)
-                .await;
+        let found = self.ends_of(Vec::from_iter(missing), Isolation::Uncommitted).await;
         self.ends.borrow_mut().extend(found);
+    }
+
+    async fn ends_of(
+        &self,
+        ids: Vec<TopicPartition>,
+        isolation: Isolation,
+    ) -> BTreeMap<TopicPartition, Result<Offset, ErrorCode>> {
+        let deadline = self.broker.client.env().now().plus_ms(log_ends::WAIT_MS + ids.len() as u64);
+        log_ends::find(self.broker, ids, isolation, deadline).await
     }
 
     async fn copy_group(&self, topics: &[(&SourceGroup, OffsetCommitTopic)]) -> Result<(), String> {
@@ -200,13 +220,12 @@ async fn advance_share_group(
     SHARE.check_enabled(broker)?;
     update_features::store_if_implied(broker, SHARE.feature).await;
     create_if_missing(broker, SHARE_GROUP_STATE).await.map_err(invalid)?;
-    let (mut start_offsets, mut is_ahead) = (StartOffsets::new(), false);
+    let mut start_offsets = StartOffsets::new();
     for partition in &topic.partitions {
         let key = ShareKey { group: group.into(), partition: id_of(topic, partition) };
         let stored = state_store::summary(broker, &key).await?.start_offset;
         start_offsets
             .extend((stored < partition.offset).then_some((key.partition, partition.offset)));
-        is_ahead |= stored > partition.offset;
     }
     if !start_offsets.is_empty() {
         let call = ShareAlterOffsetsCall { group_id: group.to_owned(), start_offsets };
@@ -215,5 +234,5 @@ async fn advance_share_group(
             changed => changed?.initialized.into_values().collect::<Result<(), _>>()?,
         }
     }
-    Ok(!is_ahead)
+    Ok(true)
 }

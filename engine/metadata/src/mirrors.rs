@@ -14,6 +14,10 @@ use crate::{MetadataImage, record};
 /// A feature and its range. It is finalized while a mirror exists, which keeps out nodes that would accept writes to mirrored topics.
 pub const MIRROR_FEATURE: (&str, i16, i16) = ("millrace.mirror.version", 0, 1);
 
+/// The settings of a mirrored topic that must be those of its source. Compaction would otherwise remove records that the source keeps.
+pub const COMPACTION_SETTINGS: [&str; 3] =
+    ["cleanup.policy", "delete.retention.ms", "min.compaction.lag.ms"];
+
 pub(crate) const SOURCE_ID: &str = "source.id";
 pub(crate) const STATE: &str = "state";
 pub(crate) const MIRROR: &str = "mirror";
@@ -44,6 +48,12 @@ impl MirrorState {
             Self::Stopping => "STOPPING",
             Self::Stopped => "STOPPED",
         }
+    }
+
+    /// Whether further records may be copied, now or later.
+    #[must_use]
+    pub const fn has_source(self) -> bool {
+        matches!(self, Self::Mirroring | Self::Paused)
     }
 
     fn of(values: &ConfigMap) -> Self {

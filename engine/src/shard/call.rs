@@ -41,6 +41,7 @@ pub use super::replication::log_summaries::SummarizeLogs;
 pub use super::replication::mirroring::{
     ChangeMirrored, InspectMirrored, MirrorError, MirrorItem, MirrorStep, MirroredLog,
 };
+pub use super::replication::record_deletions::DeleteRecordsItem;
 use super::replication::repairs::{BeginRepair, FinishRepair, RepairStart};
 pub use super::replication::{
     AwaitFollowed, Fetched, FollowedPartition, GetReplicaPositions, Replicate, ReplicateItem,
@@ -558,17 +559,6 @@ pub struct EpochQuery {
     pub current_epoch: LeaderEpoch,
     /// The epoch to look up.
     pub epoch: LeaderEpoch,
-}
-
-/// Deletes the records of a partition before an offset; -1 means the high watermark.
-#[derive(Debug, Clone, Copy)]
-pub struct DeleteRecordsItem {
-    /// The partition.
-    pub partition: TopicPartition,
-    /// The new log start offset.
-    pub before_offset: Offset,
-    /// How long to wait until the followers have deleted the records too.
-    pub timeout_ms: u64,
 }
 
 /// The size of a partition.

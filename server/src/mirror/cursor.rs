@@ -3,6 +3,8 @@
 //! The copies have local leader epochs, so epochs cannot show that the source has lost records. Instead, the first fetch from each leader
 //! of the source begins with the last copied batch, which has to be the same.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use millrace_base::inject_fault;
 use millrace_engine::shard::call::MirrorStep;
@@ -25,6 +27,8 @@ pub(super) struct Cursor {
     pub is_caught_up: bool,
     /// The end of the empty local log, if that is before `end`. The source's log may start within the batch that belongs there.
     pub first_batch: Option<Offset>,
+    /// The offset and the checksum of an unexpected batch. The source has to repeat it, because the network may have changed either.
+    pub doubted: Option<(Offset, u32)>,
 }
 
 /// The result of a fetch for one partition.
@@ -36,7 +40,7 @@ pub(super) struct Batches {
 
 fn failed<T>(reason: &str) -> Result<T, Status> {
     Err(Status::Failed(format!(
-        "{reason}: keep this copy with --stop --accept-loss, or quarantine it and copy again with --recover --accept-loss"
+        "{reason}: compare again with --recover, keep this copy with --stop --accept-loss, or quarantine it and copy again with --recover --accept-loss"
     )))
 }
 
@@ -63,7 +67,11 @@ impl Cursor {
         if !self.has_records {
             self.complete_ms = now_ms;
         }
-        while let Some(header) = next_batch(&mut rest, fetched.high_watermark)? {
+        let (before, mut previous_end, mut is_repeated) = (self, 0, false);
+        while let Some(header) =
+            next_batch(&mut rest, previous_end..fetched.high_watermark.min(OFFSET_MAX))?
+        {
+            previous_end = header.next_offset();
             let end = self.end;
             if header.next_offset() < end {
                 continue;
@@ -71,18 +79,27 @@ impl Cursor {
             let differs =
                 self.unconfirmed.take().is_some_and(|last| !confirms(task, &last, &header));
             let overlaps = header.base_offset < end && end < header.next_offset();
-            if (differs || (overlaps && self.has_records)) && !inject_fault!(TrustMirrorSource) {
+            let (differs, has_gap) =
+                (differs || (overlaps && self.has_records), header.first_offset_min() > end);
+            if !is_repeated && (differs || (has_gap && task.tombstone_ms.is_none())) {
+                let doubted = Some((header.base_offset, header.crc));
+                if self.doubted.take() != doubted {
+                    return Ok((Self { doubted, ..before }, None));
+                }
+                is_repeated = true;
+            }
+            if differs && !inject_fault!(TrustMirrorSource) {
                 return failed(&format!("the source has other records before offset {end}"));
             }
             if header.next_offset() == end {
                 continue;
             }
-            let is_cleaned = header.first_offset_min() > end || !is_complete(&header);
+            let is_cleaned = has_gap || !is_complete(&header);
             if is_cleaned
                 && task.tombstone_ms.is_some_and(|ms| now_ms.saturating_sub(self.complete_ms) > ms)
             {
                 return failed(&format!(
-                    "the copy is older than delete.retention.ms, so the source may have removed tombstones after offset {end}"
+                    "the copy is older than delete.retention.ms, so the source may have removed tombstones after offset {end} (mirror.tombstone.check.enable)"
                 ));
             }
             offset = offset.min(header.base_offset);
@@ -128,7 +145,7 @@ impl Cursor {
 }
 
 /// Takes a whole batch. No checksum covers its offset.
-fn next_batch(rest: &mut &[u8], high_watermark: Offset) -> Result<Option<BatchHeader>, Status> {
+fn next_batch(rest: &mut &[u8], offsets: Range<Offset>) -> Result<Option<BatchHeader>, Status> {
     let malformed = |reason: &str| {
         Err(Status::Delayed(format!("the source returns a malformed batch: {reason}")))
     };
@@ -138,10 +155,8 @@ fn next_batch(rest: &mut &[u8], high_watermark: Offset) -> Result<Option<BatchHe
         Err(error) => return malformed(&error.to_string()),
     };
     let Some(after) = rest.get(header.size_bytes()..) else { return Ok(None) };
-    if header.last_offset_delta < 0
-        || !(0..high_watermark.min(OFFSET_MAX)).contains(&header.base_offset)
-    {
-        return malformed("its offsets are outside of the log");
+    if header.last_offset_delta < 0 || !offsets.contains(&header.base_offset) {
+        return malformed("its offsets are out of order, or outside of the log");
     }
     *rest = after;
     Ok(Some(header))
@@ -189,8 +204,11 @@ mod tests {
             Cursor { end: 10, has_records: true, unconfirmed: Some(last), ..Cursor::default() };
         let records = batches.iter().flat_map(|(offset, values)| batch(*offset, values)).collect();
         let task = Assignment { producer_mask: MASK, tombstone_ms, ..Assignment::default() };
-        let (next, step) =
-            cursor.advance(&task, &Batches { records, log_start: 0, high_watermark: 20 }, 100)?;
+        let fetched = Batches { records, log_start: 0, high_watermark: 20 };
+        let (next, step) = match cursor.advance(&task, &fetched, 100)? {
+            (doubting, None) => doubting.advance(&task, &fetched, 100)?,
+            accepted => accepted,
+        };
         assert_eq!(step.is_some(), !batches.is_empty());
         Ok(next.fetch_offset())
     }
@@ -202,8 +220,20 @@ mod tests {
         for other in [(8, "ax"), (9, "b"), (8, "abc"), (10, "c")] {
             assert!(matches!(after(&[other], None), Err(Status::Failed(_))), "{other:?}");
         }
-        for outside in [-1, 20, i64::MAX] {
+        for outside in [-1, 9, 20, i64::MAX] {
             assert!(matches!(after(&[(8, "ab"), (outside, "c")], None), Err(Status::Delayed(_))));
+        }
+    }
+
+    #[test]
+    fn a_gap_without_compaction_has_to_be_repeated() {
+        let after = |cursor: Cursor, offset: &i64| {
+            let fetched =
+                Batches { records: batch(*offset, "a").into(), log_start: 0, high_watermark: 9 };
+            cursor.advance(&Assignment::default(), &fetched, 0).unwrap().0
+        };
+        for (offsets, end) in [([4, 0], 1), ([4, 2], 0), ([4, 4], 5)] {
+            assert_eq!(offsets.iter().fold(Cursor::default(), after).end, end);
         }
     }
 

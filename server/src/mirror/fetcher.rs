@@ -393,9 +393,12 @@ impl<'a> Transfer<'a> {
             high_watermark: part.high_watermark,
         };
         let (next, step) = cursor.advance(task, &fetched, self.fetcher.client.env().wall_ms())?;
-        let item =
-            step.map(|step| MirrorItem { partition: id, leader_epoch: task.leader_epoch, step });
-        work.appends.extend(item.map(|item| (item, next)));
+        match step {
+            Some(step) => work
+                .appends
+                .push((MirrorItem { partition: id, leader_epoch: task.leader_epoch, step }, next)),
+            None => self.fetcher.copies[&id].cursor.set(Some(next)),
+        }
         Ok(())
     }
 

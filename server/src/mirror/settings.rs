@@ -13,6 +13,7 @@ use millrace_config::listeners::{SecurityProtocol, parse_address};
 use millrace_engine::boot::SharedRate;
 use millrace_io::Env;
 use millrace_metadata::configs::ConfigMap;
+use millrace_metadata::mirrors::COMPACTION_SETTINGS;
 use millrace_security::java_regex::WholePattern;
 
 use super::files;
@@ -78,6 +79,10 @@ impl MirrorSettings {
             groups: pattern(&mut rest, "mirror.groups.include", "(?s).*")?,
             excluded_groups: pattern(&mut rest, "mirror.groups.exclude", "")?,
         };
+        let is_excluded = |name: &&str| settings.excluded_settings.matches(name) == Ok(true);
+        if let Some(name) = COMPACTION_SETTINGS.into_iter().find(is_excluded) {
+            return Err(format!("mirror.topic.properties.exclude must not match {name}").into());
+        }
         rest.discard_addresses()?;
         rest.refuse_remaining()?;
         Ok(settings)

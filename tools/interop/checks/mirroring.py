@@ -60,7 +60,8 @@ def setting(side: Side, topic: str, name: str) -> str:
 def expect_read_only(side: Side, topic: str) -> None:
     from confluent_kafka.admin import NewPartitions
     client = confluent.admin(side)
-    errors = [delete_records(side, topic, -1), error_of(client.create_partitions([NewPartitions(topic, 9)]))]
+    errors = [delete_records(side, topic, -1), error_of(client.create_partitions([NewPartitions(topic, 9)])),
+              change_setting(client, topic, "cleanup.policy", "compact")]
     try:
         write(side, topic, 1)
         errors.append(None)
@@ -109,6 +110,7 @@ def planned_switch(context: Context) -> None:
         expect(len(records(copy, "later")) == 20, "a new producer was mistaken for one of the source")
         write(source, "later", 2)
         mirror.await_text("later-0: only the source has its offsets from 5 to 6")
+        mirror.expect_refusal("cannot be resumed", "--resume")
         mirror.command("--delete")
         mirror.expect_refusal("does not exist", "--describe")
 
@@ -129,6 +131,8 @@ def failover(context: Context) -> None:
         confluent.until(lambda: "PAUSED" in {it["state"] for it in mirror.describe()["partitions"]}, "not all brokers pause")
         partial.commit_transaction()
         write(source, "bills", 4, text="diverging")
+        change_setting(confluent.admin(source), "bills", "delete.retention.ms", "7")
+        confluent.until(lambda: setting(standby, "bills", "delete.retention.ms") == "7", "a paused topic keeps its settings", WAIT_SECONDS)
         mirror.await_copy("orders")
         confluent.until(lambda: [it["lag"] for it in console.get("diagnostics/mirrors", sort="lag")["items"]] == [0] * 5 + [5],
                         lambda: f"the console has {console.get('diagnostics/mirrors')}")

@@ -1,4 +1,4 @@
-"""A mirror whose source is behind a proxy that damages responses."""
+"""A mirror whose source is behind a proxy that corrupts responses."""
 
 import contextlib
 import socket
@@ -74,7 +74,7 @@ def proxied(source: Broker) -> Iterator[Proxy]:
 
 
 @check("mirroring: stalled, corrupt, truncated and huge responses only delay the copy", **OPTIONS)
-def damaged_responses(context: Context) -> None:
+def corrupt_responses(context: Context) -> None:
     with node(context, "source") as source, node(context, "copy", {"millrace.shards": 1}) as copy, proxied(source) as proxy:
         mirror = Mirror(context, source, copy, {"bootstrap.servers": f"{source.host}:{proxy.port}", "request.timeout.ms": 8000})
         confluent.create(copy, "own")
@@ -90,7 +90,7 @@ def damaged_responses(context: Context) -> None:
             expect(len(records(copy, "own")) == count, f"{fault}: another topic has lost records")
             # The second fetch shows that the mirror has finished with the first response.
             proxy.await_injections(2)
-            expect(records(copy, "orders") == before, f"{fault}: the copy has records of a damaged response")
+            expect(records(copy, "orders") == before, f"{fault}: the copy has records of a corrupt response")
             described = mirror.describe()
             expect([it["state"] for it in described["partitions"]] == ["MIRRORING"], f"{fault}: {described}")
         proxy.fault = None

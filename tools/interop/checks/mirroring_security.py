@@ -56,6 +56,7 @@ def logins(context: Context) -> None:
         plain, token = (client_settings(site, site.login(source, it)) for it in ("PLAIN", "OAUTHBEARER"))
         for cause, changes in (("authentication failed", client_settings(site, site.wrong_password(source))),
                                ("cannot mirror itself", {"bootstrap.servers": copy.bootstrap}),
+                               ("must not match cleanup.policy", {"mirror.topic.properties.exclude": "clean.*"}),
                                ("mirror.throttle is not supported", {"mirror.throttle": 1}),
                                ("millrace.mirror.files.dir", token | {"sasl.oauthbearer.token.endpoint.url": copy.log.as_uri()}),
                                ("Describe on the cluster", plain | {"mirror.acls.enable": "true"})):

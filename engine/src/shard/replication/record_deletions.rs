@@ -8,10 +8,21 @@ use std::collections::BTreeMap;
 use millrace_formats::types::{Clock, Nanos, Offset, TopicPartition};
 
 use crate::shard::Shard;
-use crate::shard::call::{DeleteRecordsItem, ReadError};
+use crate::shard::call::ReadError;
 use crate::shard::event::Effect;
 use crate::shard::pending::CallItem;
 use crate::shard::query::DELETE_RECORDS;
+
+/// Deletes the records of a partition before an offset; -1 means the high watermark.
+#[derive(Debug, Clone, Copy)]
+pub struct DeleteRecordsItem {
+    /// The partition.
+    pub partition: TopicPartition,
+    /// The new log start offset.
+    pub before_offset: Offset,
+    /// How long to wait until the followers have deleted the records too.
+    pub timeout_ms: u64,
+}
 
 /// The deletions of a shard that wait for followers.
 #[derive(Debug, Default)]

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use millrace_formats::codec::Str;
 use millrace_io::event::race;
 use millrace_metadata::controller::mirror_change::{ChangeMirror, ChangedTopic};
-use millrace_metadata::mirrors::{Mirror, MirroredTopic};
+use millrace_metadata::mirrors::{Mark, Mirror, MirroredTopic};
 
 use super::changes::{failure, invalid, submit};
 use super::report;
@@ -139,12 +139,31 @@ async fn prepare(broker: &Broker, request: &Request) -> Result<Prepared, String>
     };
     let (pattern, mut topics) =
         (request.pattern.as_deref().map(name_pattern).transpose()?, Vec::new());
+    let mut has_match = false;
     for link in MirroredTopic::of_mirror(&image.configs, &request.mirror) {
         let is_selected = pattern.as_ref().map_or(Ok(true), |it| it.matches(link.name))?;
-        topics.extend(is_selected.then(|| Str::from(link.name)));
+        let partitions = image.topics.by_name(link.name).into_iter().flat_map(|it| &it.partitions);
+        let has_failed =
+            || partitions.map(|it| it.index).any(|index| link.has(Mark::Failure, index));
+        let is_affected = match request.action {
+            Request::PAUSE | Request::RESUME => link.state().has_source(),
+            Request::RECOVER => link.state().has_source() && has_failed(),
+            _ => true,
+        };
+        has_match |= is_selected;
+        topics.extend((is_selected && is_affected).then(|| Str::from(link.name)));
     }
-    if topics.is_empty() && pattern.is_some() {
+    if !has_match && pattern.is_some() {
         return Err("the pattern matches no topic of the mirror".to_owned());
+    }
+    let has_patterns = Mirror::named(&image.configs, &request.mirror)
+        .is_some_and(|it| it.patterns().next().is_some());
+    if action == ChangeMirror::RESUME
+        && has_match
+        && topics.is_empty()
+        && (pattern.is_some() || !has_patterns)
+    {
+        return Err("stopped topics cannot be resumed: delete them, and run --start".to_owned());
     }
     let named = topics.iter().map(|name| ChangedTopic { name: name.clone(), ..Default::default() });
     let change = ChangeMirror {

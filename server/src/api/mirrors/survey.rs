@@ -133,10 +133,8 @@ async fn follow(broker: &Broker, runner: &Runner, source: &Source) -> Result<Vec
     let Some(mirror) = Mirror::named(&image.configs, name).filter(|_| is_first) else {
         return Ok(Vec::new());
     };
-    let links = || {
-        MirroredTopic::of_mirror(&image.configs, name)
-            .filter(|it| it.state() == MirrorState::Mirroring)
-    };
+    let links =
+        || MirroredTopic::of_mirror(&image.configs, name).filter(|it| it.state().has_source());
     if !mirror.adds_topics() && links().next().is_none() {
         return Ok(Vec::new());
     }

@@ -27,7 +27,7 @@ pub(super) fn change(batch: &mut WriteBatch, change: &ChangeMirror) -> Done {
     let named: BTreeSet<_> = change.topics.iter().map(|topic| topic.name.as_str()).collect();
     let selected = MirroredTopic::of_mirror(&image.configs, &change.mirror)
         .filter(|link| change.is_whole || named.contains(link.name))
-        .filter(|link| matches!(link.state(), MirrorState::Mirroring | MirrorState::Paused));
+        .filter(|link| link.state().has_source());
     for link in selected {
         let (entry, name) = (Entry::of_topic(link.name), link.name);
         if target.is_some() {

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use millrace_formats::types::TimestampMs;
 
 use super::records::{Done, Entry, refuse};
-use crate::configs::ResourceKind;
-use crate::controller::call::{ConfigChange, NewPartitions, NewTopic, ResourceChanges};
+use crate::configs::{ConfigResource, ResourceKind};
+use crate::controller::call::{NewPartitions, NewTopic};
 use crate::controller::mirror_change::{ChangeMirror, ChangedSetting, ChangedTopic};
 use crate::controller::write_batch::WriteBatch;
 use crate::controller::{CALL_PARTITIONS_MAX, Controller, Random, topic_name};
@@ -43,7 +43,7 @@ impl Controller {
                     take_on(batch, mirror.name, topic, now_ms);
                     reverse(batch, local, topic)
                 }
-                Some(local) if own == Some(MirrorState::Mirroring) && local.id == topic.id => {
+                Some(local) if own.is_some_and(MirrorState::has_source) && local.id == topic.id => {
                     self.update_copy(batch, local, topic, random)
                 }
                 Some(_) if own.is_none() => refuse("It already exists in this cluster."),
@@ -99,16 +99,8 @@ impl Controller {
             self.add_partitions(batch, &added, random)?;
             mark_late_starts(batch, topic, known);
         }
-        let change = |(name, value): (_, Option<_>)| ConfigChange {
-            name,
-            op: value.is_none().into(),
-            value,
-        };
-        let changes = topic.settings.iter().map(owned).map(change).collect();
-        let resource = ResourceChanges { kind: ResourceKind::TOPIC.0, name, changes };
-        self.incremental_alter_configs(batch, vec![resource])
-            .into_iter()
-            .try_for_each(|it| it.result)
+        let resource = ConfigResource { kind: ResourceKind::TOPIC, name: name.into() };
+        self.update_resource(batch, resource, topic.settings.iter().map(owned).collect())
     }
 }
 

@@ -40,8 +40,7 @@ pub fn can_tier(name: &str) -> bool {
 }
 
 /// Whether brokers create the topic for their own state.
-#[must_use]
-pub fn is_of_broker(name: &str) -> bool {
+pub(super) fn is_of_broker(name: &str) -> bool {
     is_internal(name) || name == REMOTE_LOG_METADATA
 }
 

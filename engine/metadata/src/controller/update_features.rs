@@ -127,7 +127,7 @@ impl Controller {
         Ok(())
     }
 
-    pub(super) fn check_other_nodes(
+    fn check_other_nodes(
         &self,
         image: &MetadataImage,
         name: &str,

@@ -7,7 +7,6 @@ mod asn1;
 mod certificate;
 mod explain;
 mod formats;
-mod inline;
 mod java_options;
 mod limits;
 mod pkcs12;
@@ -32,8 +31,6 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::ServerName;
 
 pub use self::explain::explain;
-#[doc(hidden)]
-pub use self::inline::inline_stores;
 pub use self::java_options::JavaOptions;
 pub use self::principal::PrincipalRules;
 pub use self::reloading::{Expiry, Reloading, Role};

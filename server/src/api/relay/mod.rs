@@ -52,7 +52,6 @@ pub(crate) const RELAYED: &[ApiKey] = &[
     ApiKey::StreamsGroupDescribe,
     ApiKey::DescribeShareGroupOffsets,
     ApiKey::AlterShareGroupOffsets,
-    ApiKey::MillraceMirror,
 ];
 
 /// Those of [`RELAYED`] that change something.
@@ -97,9 +96,7 @@ impl Broker {
                 own.and_then(|it| it.endpoints.first()).map_or("", |it| it.name.as_str())
             }
         };
-        let mut peer =
-            Peer::new(Some(address), listener.into(), Some(Principal { name: name.into() }));
-        peer.is_of_console = true;
+        let peer = Peer::new(Some(address), listener.into(), Some(Principal { name: name.into() }));
         if let Some(forms) = name_forms {
             peer.name_forms.get_or_init(|| forms);
         }

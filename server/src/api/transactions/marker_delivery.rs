@@ -80,8 +80,7 @@ fn is_final(
 ) -> bool {
     let topic = &**topic;
     match error {
-        // The topic has become a mirror, and the markers of its source decide.
-        ErrorCode::None | ErrorCode::PolicyViolation => return true,
+        ErrorCode::None => return true,
         ErrorCode::InvalidProducerEpoch => {
             tracing::warn!(
                 topic,

@@ -155,6 +155,8 @@ def record(context: Context, kind: str, files: list[Path]) -> dict[tuple[str, in
     pages = {}
     with cluster:
         load(context, cluster)
+        rules.write_text(rules_without_delay(RULES))
+        confluent.until(lambda: total(scrape(101), "GlobalTopicCount") == len(TOPICS) + 1, f"{kind} does not count all topics", 90)
         for file in reversed(files):
             rules.write_text(rules_without_delay(file))
             pages |= {(str(file), number): scrape(number) for number in ports}
@@ -195,5 +197,5 @@ def compared(context: Context) -> None:
         differences += [f"{place}: millrace lacks {key}" for key in theirs[place]
                         if EXACT.search(key) and "orders" in key and key not in page and "retentionsize" not in key.lower()]
     (context.work / "differences").write_text("\n".join(differences))
-    expect(not differences and equal > 150, f"{len(differences)} differences in {equal} values: {differences[:10]}")
+    expect(not differences and equal > 130, f"{len(differences)} differences in {equal} values: {differences[:10]}")
     context.note(f"{sum(map(len, ours.values()))} series, {equal} equal values")

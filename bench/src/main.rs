@@ -88,6 +88,7 @@ fn execute(args: Vec<OsString>) -> Result<ExitCode, CommandError> {
         Command::Clusters(args) => args.execute(),
         Command::Restarts(args) => args.execute(),
         Command::StreamsGroups(args) => args.execute(),
+        Command::Mirroring(args) => args.execute(),
         Command::Scrapes(args) => args.execute(),
         Command::Tiering(args) => args.execute(),
         Command::DiskLimits(args) => args.execute(),

@@ -41,6 +41,32 @@ tests:
           - labels: ALERTS{alertname="MillraceGroupMemoryAlmostFull", alertstate="firing", severity="warning", instance="a"}
             value: 1
 
+  - name: a mirror with each problem, and one that is a little behind
+    interval: 1m
+    input_series:
+      - series: millrace_mirror_failed_partitions{instance="a", mirror="m", topic="t"}
+        values: 400x10
+      - series: millrace_mirror_lag_seconds{instance="a", mirror="m", topic="t"}
+        values: 400x10
+      - series: millrace_mirror_problems{instance="a", mirror="m"}
+        values: 400x10
+      - series: millrace_mirror_missed_records{instance="a", mirror="m", topic="t"}
+        values: 400x10
+      - series: millrace_mirror_lag_seconds{instance="a", mirror="n", topic="t"}
+        values: 20x10
+    promql_expr_test:
+      - expr: ALERTS
+        eval_time: 10m
+        exp_samples:
+          - labels: ALERTS{alertname="MillraceMirrorFailed", alertstate="firing", severity="critical", instance="a", mirror="m", topic="t"}
+            value: 1
+          - labels: ALERTS{alertname="MillraceMirrorLagging", alertstate="firing", severity="warning", instance="a", mirror="m", topic="t"}
+            value: 1
+          - labels: ALERTS{alertname="MillraceMirrorIncomplete", alertstate="firing", severity="warning", instance="a", mirror="m"}
+            value: 1
+          - labels: ALERTS{alertname="MillraceMirrorMissedRecords", alertstate="firing", severity="warning", instance="a", mirror="m", topic="t"}
+            value: 1
+
   - name: a certificate that expires, and a new one that is rejected
     interval: 1m
     input_series:

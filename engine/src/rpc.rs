@@ -29,6 +29,7 @@ use millrace_io::Env;
 use millrace_io::shard_queue::ShardQueueSender;
 use millrace_metadata::MetadataImage;
 use millrace_metadata::controller::ControllerCall;
+use millrace_metadata::mirrors::Mirror;
 use millrace_metadata::placement::LogDirs;
 use outbox::Outbox;
 pub use record_source::RecordSource;
@@ -135,6 +136,7 @@ struct Inner {
     /// Of the received calls that have no reply yet.
     countdowns: RefCell<BTreeMap<Caller, Countdown>>,
     image: RefCell<Arc<MetadataImage>>,
+    mirrors_changed: millrace_io::event::Event,
     /// The owners in `image` that have been asked for.
     owners: RefCell<PartitionMap<ShardId>>,
     log_dirs: RefCell<LogDirs>,
@@ -178,6 +180,7 @@ impl ShardClient {
             outbox: RefCell::new(Outbox::new(queues)),
             countdowns: RefCell::default(),
             image: RefCell::default(),
+            mirrors_changed: Default::default(),
             owners: RefCell::default(),
             log_dirs: RefCell::default(),
             stats: Cell::default(),
@@ -276,7 +279,16 @@ impl ShardClient {
     /// Keeps a shallow copy. Requests change its reference count, which would otherwise move between all cores.
     pub fn set_image(&self, image: Arc<MetadataImage>) {
         self.0.owners.take();
-        *self.0.image.borrow_mut() = Arc::new(Arc::unwrap_or_clone(image));
+        let (old, new) =
+            (self.0.image.replace(Arc::new(Arc::unwrap_or_clone(image))), self.image());
+        if Mirror::may_differ(&old, &new) {
+            self.0.mirrors_changed.raise();
+        }
+    }
+
+    /// Waits for metadata that may concern mirrors. Only one task may wait.
+    pub async fn mirrors_changed(&self) {
+        self.0.mirrors_changed.wait().await;
     }
 
     /// Counters of calls so far.

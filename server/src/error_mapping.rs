@@ -27,6 +27,7 @@ impl ToErrorCode for AppendError {
             AppendError::Storage => ErrorCode::KafkaStorageError,
             AppendError::NotEnoughReplicas => ErrorCode::NotEnoughReplicas,
             AppendError::TimedOut => ErrorCode::RequestTimedOut,
+            AppendError::Mirrored => ErrorCode::PolicyViolation,
             AppendError::Batch(error) => error.into(),
             AppendError::Producer(error) => error.error_code(),
             AppendError::LargerThanSegment { .. } => ErrorCode::RecordListTooLarge,
@@ -50,6 +51,7 @@ pub fn record_errors(error: &AppendError) -> &[RejectedRecord] {
         | AppendError::Storage
         | AppendError::NotEnoughReplicas
         | AppendError::TimedOut
+        | AppendError::Mirrored
         | AppendError::Producer(_)
         | AppendError::LargerThanSegment { .. } => &[],
     }

@@ -28,6 +28,7 @@ pub mod limits;
 mod log_levels;
 mod memory_budget;
 mod metrics;
+mod mirror;
 #[cfg_attr(doc, doc(hidden))]
 pub mod net;
 mod pacer;

@@ -401,6 +401,12 @@ impl Metrics {
         if let Some(counter) = at.and_then(|at| counters.requests.get(at)) {
             counter.add(1);
         }
+        self.publish_calls(stats);
+    }
+
+    /// Copies the counts of the engine, which also change without requests.
+    pub(crate) fn publish_calls(&self, stats: ClientStats) {
+        let counters = &self.counters;
         counters.local_calls.set(stats.local_calls);
         counters.cross_shard_calls_sent.set(stats.cross_shard_calls_sent);
         counters.cross_shard_calls_received.set(stats.cross_shard_calls_received);

@@ -120,7 +120,8 @@ def long_parts() -> dict[str, dict[str, list[list[str]]]]:
         "simulated-disks": {"simulate": [power_cuts, io_faults, [*SIMULATE, "--runs", "12", *seeds]]},
         "simulated-clusters": {"simulate": [
             clusters, [*SIMULATE, "--clusters", "8", "--share-groups"], [*SIMULATE, "--clusters", "8", "--tiered"],
-            [*SIMULATE, "--clusters", "33", "--recoveries"], [*SIMULATE, "--clusters", "12", *seeds]]},
+            [*SIMULATE, "--clusters", "33", "--recoveries"], [*SIMULATE, "--clusters", "24", "--mirrors"],
+            [*SIMULATE, "--clusters", "12", *seeds]]},
         **{f"faults-{number}": {"simulate": [[sys.executable, str(HERE / "injected_faults.py"), str(number), *SIMULATE]]}
            for number in injected_faults.NUMBERS},
         **{part: {"clients": [[*STEPS["clients"][0], "--part", part]]} for part in suites.PARTS},

@@ -9,6 +9,7 @@ pub mod disk_limits;
 pub mod knee;
 pub mod load;
 pub mod memory_warmer;
+pub mod mirroring;
 pub mod openmessaging;
 pub mod perf_tools;
 mod quorum;
@@ -51,6 +52,8 @@ pub enum Command {
     StreamsGroups(Box<streams_groups::StreamsGroupsArgs>),
     /// Measures how long a scrape of the metrics takes with many partitions.
     Scrapes(Box<scrapes::ScrapesArgs>),
+    /// Compares a mirror with MirrorMaker 2, and measures it with a distant source.
+    Mirroring(Box<mirroring::MirroringArgs>),
     /// Measures tiered storage against an S3 server: uploads, remote reads, and starts with many remote segments.
     Tiering(Box<tiering::TieringArgs>),
     /// Compares brokers with the limit of the disk, on the local disk and on a simulated cloud volume.

@@ -79,12 +79,20 @@ pub struct Kafka<'k> {
 impl Kafka<'_> {
     /// Downloads Kafka unless it is in the cache.
     pub fn start(&self, log: impl Fn(&str)) -> Result<BrokerProcess, StartError> {
+        self.start_on(free_port_pair()?, log)
+    }
+
+    /// The same with these ports for clients and for the controller.
+    pub fn start_on(
+        &self,
+        (port, controller): (u16, u16),
+        log: impl Fn(&str),
+    ) -> Result<BrokerProcess, StartError> {
         let libraries = install(self.cache, &log)?;
         let created = fs::create_dir_all(self.directory);
         created.map_err(io_error(format!("cannot create {}", self.directory.display())))?;
         let directory = fs::canonicalize(self.directory)
             .map_err(io_error("cannot resolve the data directory"))?;
-        let (port, controller) = free_port_pair()?;
         let settings = directory.join("server.properties");
         let security = self.credentials.map(|it| it.install(&directory)).transpose()?;
         let mut lines = security.unwrap_or_default();
@@ -181,7 +189,7 @@ pub fn server_command(libraries: &Path, jvm_options: &[&str], settings: &Path) -
     command
 }
 
-fn java(libraries: &Path, jvm_options: &[&str], class: &str) -> Command {
+pub(super) fn java(libraries: &Path, jvm_options: &[&str], class: &str) -> Command {
     let mut command = Command::new("java");
     command.args(jvm_options).arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn");
     command.arg("-cp").arg(libraries.join("*")).arg(class);
@@ -190,12 +198,29 @@ fn java(libraries: &Path, jvm_options: &[&str], class: &str) -> Command {
 
 /// Downloads Kafka and its tools unless they are in the cache. Returns the directory of the libraries.
 pub fn install(cache: Option<&Path>, log: &impl Fn(&str)) -> Result<PathBuf, StartError> {
+    install_as(cache, "kafka", POM, log)
+}
+
+/// The same with MirrorMaker in the place of the tools.
+pub(super) fn install_mirror_maker(
+    cache: Option<&Path>,
+    log: &impl Fn(&str),
+) -> Result<PathBuf, StartError> {
+    install_as(cache, "mirror-maker", &POM.replace("kafka-tools", "connect-mirror"), log)
+}
+
+fn install_as(
+    cache: Option<&Path>,
+    name: &str,
+    project: &str,
+    log: &impl Fn(&str),
+) -> Result<PathBuf, StartError> {
     check_java()?;
     let cache = cache.map_or_else(user_cache, |path| Ok(path.to_path_buf()))?;
     // Maven would resolve a relative path from the directory of the project file.
     let cache =
         std::path::absolute(cache).map_err(io_error("cannot resolve the cache directory"))?;
-    let libraries = cache.join(format!("kafka-{VERSION}")).join("libs");
+    let libraries = cache.join(format!("{name}-{VERSION}")).join("libs");
     let broker_jar = libraries.join(format!("kafka_2.13-{VERSION}.jar"));
     if broker_jar.is_file() && libraries.join("complete").is_file() {
         return Ok(libraries);
@@ -204,7 +229,7 @@ pub fn install(cache: Option<&Path>, log: &impl Fn(&str)) -> Result<PathBuf, Sta
     let what = || format!("cannot create {}", libraries.display());
     fs::create_dir_all(&libraries).map_err(io_error(what()))?;
     let pom = libraries.with_file_name("pom.xml");
-    fs::write(&pom, POM).map_err(io_error(what()))?;
+    fs::write(&pom, project).map_err(io_error(what()))?;
     let out = Command::new("mvn")
         .args(["-q", "-B", "-f"])
         .arg(&pom)

@@ -14,6 +14,7 @@ pub mod loop_volume;
 mod memory_limit;
 pub mod memory_warmer;
 pub mod millrace;
+pub mod mirror_maker;
 pub mod node;
 pub mod quorum;
 pub mod start_error;

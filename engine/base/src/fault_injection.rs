@@ -192,6 +192,14 @@ define_faults! {
     FillWithoutAborts = "fill-without-aborts",
     /// A repair does not record where the lost records of a tiered log end.
     ForgetLostEnd = "forget-lost-end",
+    /// A mirror keeps the producer ids of its source, which local producers get too.
+    KeepSourceProducerIds = "keep-source-producer-ids",
+    /// A mirror continues a log without comparing it with the source.
+    TrustMirrorSource = "trust-mirror-source",
+    /// A mirror stops without aborting open transactions.
+    KeepMirroredTransactions = "keep-mirrored-transactions",
+    /// Clients can write to a mirrored topic.
+    WriteToMirror = "write-to-mirror",
 }
 
 thread_local! {

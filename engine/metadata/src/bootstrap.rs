@@ -15,6 +15,7 @@ use super::features::{
 use super::image::{MetadataImage, Provenance};
 use super::image_builder::{ApplyError, ImageBuilder};
 use super::loader::LoadedMetadata;
+use super::mirrors::MIRROR_FEATURE;
 use super::quorum_state::QuorumState;
 use super::record::{self, FeatureRange, MetadataRecord, UserScramCredential};
 use super::snapshot::{self, SnapshotId, SnapshotWriteError};
@@ -69,6 +70,7 @@ pub fn unsupported_features(image: &MetadataImage) -> Vec<String> {
     let is_supported = |name: &str, level: i16| {
         SUPPORTED_FEATURES
             .iter()
+            .chain([&MIRROR_FEATURE])
             .any(|&(known, min, max)| known == name && (min..=max).contains(&level))
     };
     let found = image.features.iter().filter(|(name, level)| !is_supported(name, *level));

@@ -20,6 +20,16 @@ impl ResourceKind {
     pub const CLIENT_METRICS: Self = Self(16);
     /// A group (KIP-848).
     pub const GROUP: Self = Self(32);
+    /// A mirror. Kafka does not have this type.
+    pub const MIRROR: Self = Self(120);
+    /// What a mirror knows of the topic with this name. Kafka does not have this type.
+    pub const MIRRORED_TOPIC: Self = Self(121);
+
+    /// Whether resources of this type have the name of a topic, and are deleted with it.
+    #[must_use]
+    pub const fn is_of_topic(self) -> bool {
+        matches!(self, Self::TOPIC | Self::MIRRORED_TOPIC)
+    }
 }
 
 /// A resource that can be configured.
@@ -70,6 +80,13 @@ impl Configs {
     /// All configured resources.
     pub fn iter(&self) -> impl Iterator<Item = (&ConfigResource, &Arc<ConfigMap>)> {
         self.resources.iter()
+    }
+
+    /// The names and values of the resources of one type.
+    pub(super) fn of_kind(&self, kind: ResourceKind) -> impl Iterator<Item = (&str, &ConfigMap)> {
+        let first = ConfigResource { kind, name: Arc::default() };
+        let own = self.resources.iter_from(&first).take_while(move |(it, _)| it.kind == kind);
+        own.map(|(resource, values)| (&*resource.name, &**values))
     }
 
     pub(super) fn set(&mut self, resource: &ConfigResource, name: &str, value: Option<&str>) {

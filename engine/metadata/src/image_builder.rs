@@ -219,10 +219,12 @@ impl ImageBuilder {
         let topics = Arc::make_mut(&mut self.image.topics);
         let topic = topics.remove(id).ok_or(ApplyError::UnknownTopic(id))?;
         self.changed.topics.insert(id);
-        let resource = ConfigResource::topic(&topic.name);
-        if self.image.configs.get(&resource).is_some() {
-            Arc::make_mut(&mut self.image.configs).remove(&resource);
-            self.changed.configs.insert(resource);
+        for kind in [ResourceKind::TOPIC, ResourceKind::MIRRORED_TOPIC] {
+            let resource = ConfigResource { kind, name: Arc::clone(&topic.name) };
+            if self.image.configs.get(&resource).is_some() {
+                Arc::make_mut(&mut self.image.configs).remove(&resource);
+                self.changed.configs.insert(resource);
+            }
         }
         Ok(())
     }

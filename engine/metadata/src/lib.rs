@@ -28,6 +28,7 @@ pub mod image_builder;
 pub mod loader;
 mod loads;
 pub mod log_summary;
+pub mod mirrors;
 pub mod observer;
 pub mod owners;
 pub mod persistent_map;

@@ -203,6 +203,8 @@ macro_rules! topic_settings {
             pub quorum_recovery: i64,
             /// `millrace.tiering.roll.ms` of the broker; negative for no limit.
             pub tiering_roll_ms: i64,
+            /// Whether only a mirror may write to the topic.
+            pub is_mirrored: bool,
         }
 
         /// All topic settings in alphabetical order.
@@ -219,7 +221,7 @@ macro_rules! topic_settings {
 
         impl Default for TopicConfig {
             fn default() -> Self {
-                Self {$($field: default_of($name),)+ has_store: false, quorum_recovery: 0, tiering_roll_ms: -1}
+                Self {$($field: default_of($name),)+ has_store: false, quorum_recovery: 0, tiering_roll_ms: -1, is_mirrored: false}
             }
         }
 

@@ -22,6 +22,7 @@ use millrace_metadata::MetadataImage;
 use millrace_metadata::bootstrap::{self, NewEpoch};
 use millrace_metadata::controller::Controller;
 use millrace_metadata::controller::call::BrokerRegistration;
+use millrace_metadata::mirrors::MIRROR_FEATURE;
 use millrace_metadata::quorum_state::{QUORUM_STATE, QuorumState};
 use millrace_metadata::shard_assignments::ShardAssignments;
 use millrace_metadata::snapshot::SnapshotId;
@@ -554,7 +555,7 @@ fn register_broker(
         broker_id: settings.node_id,
         incarnation_id: bootstrap::random_uuid(&mut random),
         endpoints: settings.endpoints.clone(),
-        features: bootstrap::feature_ranges(),
+        features: [bootstrap::feature_ranges(), vec![MIRROR_FEATURE.into()]].concat(),
         rack: settings.rack.clone(),
         log_dirs: client.online_log_dirs(),
         moved_partitions: moved.into_iter().collect(),

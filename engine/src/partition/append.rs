@@ -42,6 +42,11 @@ pub enum AppendError {
     /// The batch was appended, but the in-sync followers have not copied it in time.
     #[error("the in-sync replicas have not copied the batch in time")]
     TimedOut,
+    /// Only a mirror may write to the topic.
+    #[error(
+        "the topic is a read-only mirror: write to the source, or run `millrace-tools cluster-mirrors --stop`"
+    )]
+    Mirrored,
     /// The batch is malformed or violates the topic's settings.
     #[error(transparent)]
     Batch(#[from] BatchValidationError),

@@ -7,7 +7,8 @@ use millrace_base::inject_fault;
 use millrace_base::limits::BATCH_BYTES_MAX;
 use millrace_formats::record::batch::{BatchHeader, HeaderError};
 use millrace_formats::record::control::EndTransactionMarker;
-use millrace_formats::types::{Clock, LeaderEpoch, Offset};
+use millrace_formats::record::layout::HEADER_BYTES;
+use millrace_formats::types::{Clock, LeaderEpoch, Offset, ProducerId};
 use millrace_io::memory::Pool;
 
 use super::Partition;
@@ -123,18 +124,28 @@ impl<W> Partition<W> {
         now: Clock,
         records: &Bytes,
     ) -> Result<Appended, ReplicationError> {
-        let mut rest = &records[..];
+        self.append_copied(pool, now, records, None)
+    }
+
+    /// Like [`Self::append_fetched`]. With a mask for producer ids, the batches come from another cluster, and get this leader's epoch.
+    pub(crate) fn append_copied(
+        &mut self,
+        pool: &Arc<Pool>,
+        now: Clock,
+        mut rest: &[u8],
+        mirror_mask: Option<ProducerId>,
+    ) -> Result<Appended, ReplicationError> {
         while !rest.is_empty() {
             let offset = self.offsets.log_end();
             let corrupt = |reason| ReplicationError::Corrupt { offset, reason };
-            let header = match BatchHeader::parse_stored(rest) {
+            let mut header = match BatchHeader::parse_stored(rest) {
                 Ok(header) => header,
                 Err(HeaderError::Truncated(_)) => break,
                 Err(HeaderError::Magic(_)) => return Err(corrupt("its format is not supported")),
                 Err(HeaderError::Length(_)) => return Err(corrupt("its length is invalid")),
             };
             let Some((batch, next)) = rest.split_at_checked(header.size_bytes()) else { break };
-            if header.partition_leader_epoch > self.leader_epoch {
+            if header.partition_leader_epoch > self.leader_epoch && mirror_mask.is_none() {
                 break;
             }
             if !header.is_intact(batch) {
@@ -158,9 +169,15 @@ impl<W> Partition<W> {
             if header.base_offset < offset {
                 return Err(corrupt("it overlaps with the log"));
             }
-            self.store_batch(pool, now, &header, batch, &[]);
-            self.replicated_records += u64::try_from(header.record_count).unwrap_or_default();
-            self.replicated_bytes += batch.len() as u64;
+            if let Some(mask) = mirror_mask.filter(|_| !header.is_legacy()) {
+                header = header.with_masked_producer(mask);
+                header.partition_leader_epoch = self.leader_epoch;
+                self.store_batch(pool, now, &header, &header.to_bytes(), &batch[HEADER_BYTES..]);
+            } else {
+                self.store_batch(pool, now, &header, batch, &[]);
+                self.replicated_records += u64::try_from(header.record_count).unwrap_or_default();
+                self.replicated_bytes += batch.len() as u64;
+            }
             let end = EndTransactionMarker::from_batch(&header, batch);
             let ended = self.producers.replay(&header, end);
             self.index_transaction(ended);

@@ -38,6 +38,10 @@ use super::log_dir_moves::{
     MoveStep, OpenMovedPartition, ReserveShard,
 };
 pub use super::replication::log_summaries::SummarizeLogs;
+pub use super::replication::mirroring::{
+    ChangeMirrored, InspectMirrored, MirrorError, MirrorItem, MirrorStep, MirroredLog,
+};
+pub use super::replication::record_deletions::DeleteRecordsItem;
 use super::replication::repairs::{BeginRepair, FinishRepair, RepairStart};
 pub use super::replication::{
     AwaitFollowed, Fetched, FollowedPartition, GetReplicaPositions, Replicate, ReplicateItem,
@@ -127,6 +131,10 @@ typed_calls! {
     AwaitFollowed(AwaitFollowed) -> Vec<FollowedPartition>,
     /// Returns where to continue to fetch from leaders. Waits until the partitions are open.
     GetReplicaPositions(GetReplicaPositions) -> Vec<Result<ReplicaPosition, ReplicationError>>,
+    /// Changes the logs of mirrored partitions that this broker leads.
+    ChangeMirrored(ChangeMirrored) -> Vec<Result<(), MirrorError>>,
+    /// Describes these logs. A result is `None` unless the partition is open, and this broker leads it.
+    InspectMirrored(InspectMirrored) -> Vec<Option<MirroredLog>>,
     /// Describes the logs of partitions without a leader. A result is `None` while its log may still change.
     SummarizeLogs(SummarizeLogs) -> Vec<Option<LogReport>>,
     /// Moves a partition to another log directory. The reply comes when the move has started.
@@ -551,17 +559,6 @@ pub struct EpochQuery {
     pub current_epoch: LeaderEpoch,
     /// The epoch to look up.
     pub epoch: LeaderEpoch,
-}
-
-/// Deletes the records of a partition before an offset; -1 means the high watermark.
-#[derive(Debug, Clone, Copy)]
-pub struct DeleteRecordsItem {
-    /// The partition.
-    pub partition: TopicPartition,
-    /// The new log start offset.
-    pub before_offset: Offset,
-    /// How long to wait until the followers have deleted the records too.
-    pub timeout_ms: u64,
 }
 
 /// The size of a partition.

@@ -79,6 +79,7 @@ use stages::Stages;
 use tiering::{PendingRaises, TieredLogs};
 use truncation::Truncations;
 
+use self::replication::mirroring::MIRROR_STEPS;
 use crate::log::offset_checkpoint::LogOffsets;
 use crate::partition::Partition;
 use crate::partition::append::Clock;
@@ -153,6 +154,8 @@ pub enum PendingAppend {
     Controller,
     /// Batches from a leader. The place of their result.
     Replication(CallItem),
+    /// Records that a mirror has copied.
+    Mirror(CallItem),
 }
 
 /// The state of a partition on this shard.
@@ -421,6 +424,8 @@ impl Shard {
                 self.commits.note_fetched(now.monotonic, &call);
                 self.on_queries(now, caller.of(&call), call.items, &REPLICATE, effects);
             }
+            Call::ChangeMirrored(call) => query!(call, MIRROR_STEPS),
+            Call::InspectMirrored(it) => effects.push(caller.of(&it).with(self.mirrored(&it))),
             Call::AwaitFollowed(call) => self.on_await_followed(caller.of(&call)),
             Call::GetReplicaPositions(call) => query!(call, REPLICA_POSITIONS),
             Call::SummarizeLogs(it) => effects.push(caller.of(&it).with(self.summarize_logs(&it))),

@@ -6,9 +6,10 @@ use millrace_base::Few;
 use millrace_formats::types::{Offset, Verification};
 
 use super::call::{
-    Append, Appended, BeginVerification, DeleteRecords, EpochEnd, FindEpochEnds, GetPartitionSizes,
-    GetProducers, GetReplicaPositions, ListOffsets, OffsetAndTimestamp, PartitionSize,
-    ProducerInfo, Read, ReadError, ReadPart, ReplicaPosition, Replicate, ReplicationError, ReplyTo,
+    Append, Appended, BeginVerification, ChangeMirrored, DeleteRecords, EpochEnd, FindEpochEnds,
+    GetPartitionSizes, GetProducers, GetReplicaPositions, ListOffsets, MirrorError,
+    OffsetAndTimestamp, PartitionSize, ProducerInfo, Read, ReadError, ReadPart, ReplicaPosition,
+    Replicate, ReplicationError, ReplyTo,
 };
 use super::read::PendingDiskRead;
 use super::stages::AppendTimes;
@@ -66,6 +67,8 @@ pub struct PendingQueries {
     pub sizes: PendingCalls<GetPartitionSizes, Option<PartitionSize>>,
     /// Applications of fetched records.
     pub replications: PendingCalls<Replicate, Result<ReplicaPosition, ReplicationError>>,
+    /// Changes of mirrored logs.
+    pub mirror_steps: PendingCalls<ChangeMirrored, Result<(), MirrorError>>,
     /// Where to continue to fetch.
     pub replica_positions:
         PendingCalls<GetReplicaPositions, Result<ReplicaPosition, ReplicationError>>,

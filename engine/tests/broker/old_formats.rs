@@ -61,6 +61,7 @@ fn a_coordinator_loads_offsets_from_old_messages() {
             committed_ms: now_ms,
             expires_ms: None,
             topic_id: TopicId::ZERO,
+            is_mirrored: false,
         };
         let record = offset_record(now_ms, ("g", OFFSETS, index), Some(&value)).unwrap();
         message(at, time, 0, [&record.key.unwrap(), &record.value.unwrap()])

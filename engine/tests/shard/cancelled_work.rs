@@ -50,6 +50,7 @@ fn read(shard: &mut TestShard, result: Result<Option<Offset>, StorageError>) {
             committed_ms: 1_000,
             expires_ms: None,
             topic_id: TopicId::ZERO,
+            is_mirrored: false,
         };
         to_batch(&[offset_record(1_000, ("g", "orders", 0), Some(&value)).unwrap()])
     };

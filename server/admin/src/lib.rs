@@ -24,6 +24,8 @@ pub mod groups;
 #[cfg_attr(doc, doc(hidden))]
 pub mod health;
 #[cfg_attr(doc, doc(hidden))]
+pub mod mirrors;
+#[cfg_attr(doc, doc(hidden))]
 pub mod quorum;
 #[cfg_attr(doc, doc(hidden))]
 pub mod quotas;

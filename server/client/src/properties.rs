@@ -27,6 +27,19 @@ pub struct ClientProperties {
 }
 
 impl ClientProperties {
+    /// Takes settings literally, without resolving references.
+    pub fn literal(settings: BTreeMap<String, String>) -> Self {
+        Self { settings, ..Self::default() }
+    }
+
+    /// Takes all settings.
+    pub fn take_all(mut self) -> Result<BTreeMap<String, String>, SettingError> {
+        if let Some(key) = self.unresolved.keys().next().cloned() {
+            self.take(&key);
+        }
+        self.check_references().map(|()| self.settings)
+    }
+
     /// Reads `file`, and then the `key=value` pairs, which take precedence. References to `config.providers` are resolved.
     pub fn load(file: Option<&Path>, pairs: &[String]) -> Result<Self, SettingError> {
         let mut settings = BTreeMap::new();

@@ -122,6 +122,11 @@ impl Security {
         self.tls.as_deref()
     }
 
+    /// The credentials, if connections use SASL.
+    pub const fn login(&self) -> Option<&Login> {
+        self.login.as_ref()
+    }
+
     /// Whether there is neither TLS nor SASL.
     pub fn is_plaintext(&self) -> bool {
         self.tls.is_none() && self.login.is_none()

@@ -258,6 +258,8 @@ pub struct MillraceConfig {
     pub scrub_interval_ms: u64,
     /// How long the bytes of a deleted segment may remain for reuse; 0 turns recycling off.
     pub segment_recycle_ms: u64,
+    /// The directory of the files that the settings of mirrors may name.
+    pub mirror_files_dir: Option<PathBuf>,
     /// Maximum read rate of a shard while scrubbing.
     pub scrub_bytes_per_second: u64,
     /// How many partitions, groups and committed offsets have metrics of their own.
@@ -577,6 +579,7 @@ fn millrace(
         pacing_us: s.limit("millrace.pacing.us").unwrap_or(COMMIT_PAUSE_US_MAX),
         is_pacing_fixed: s.limit("millrace.pacing.us").is_some(),
         segment_recycle_ms: s.count("millrace.segment.recycle.ms"),
+        mirror_files_dir: s.text("millrace.mirror.files.dir").map(PathBuf::from),
         scrub_interval_ms: s.count("millrace.scrub.interval.ms"),
         scrub_bytes_per_second: s.count("millrace.scrub.bytes.per.second"),
         metrics_partitions_max: usize::try_from(s.count("millrace.metrics.partitions.max"))

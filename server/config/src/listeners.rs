@@ -258,7 +258,8 @@ pub(super) fn parse_listener(text: &str) -> Option<(String, Endpoint)> {
 }
 
 /// Parses `host:port`, with IPv6 addresses in brackets.
-pub(super) fn parse_address(text: &str) -> Option<Endpoint> {
+#[doc(hidden)]
+pub fn parse_address(text: &str) -> Option<Endpoint> {
     let (host, port) = text.rsplit_once(':')?;
     let host = host.strip_prefix('[').map_or(Some(host), |host| host.strip_suffix(']'))?;
     let known = |c: char| c.is_ascii_alphanumeric() || "-%._:".contains(c);

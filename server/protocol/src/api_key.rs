@@ -187,6 +187,7 @@ apis! {
     UnregisterController = 94, (0, 0), Some(0);
     MillraceQuorum = 19000, (0, 0), Some(0);
     MillraceConsole = 19001, (0, 0), Some(0);
+    MillraceMirror = 19002, (0, 0), Some(0);
 }
 
 impl ApiKey {

@@ -8,12 +8,14 @@
 use millrace_formats::codec::{Message, Writer};
 use millrace_metadata::bootstrap::feature_ranges;
 use millrace_metadata::features::KRAFT_VERSION;
+use millrace_metadata::mirrors::MIRROR_FEATURE;
 
 use super::stage::Stage;
 use super::{
     NodeContext, Outcome, RequestContext, RequestError, ResponseFuture, Service, forwarding, relay,
 };
 use crate::cluster::features::supported_features;
+use crate::protocol::messages::MillraceMirrorRequest;
 use crate::protocol::messages::api_versions::{
     ApiVersionsRequest, ApiVersionsResponse, ApiVersionsResponseApiKey,
     ApiVersionsResponseFinalizedFeature, ApiVersionsResponseSupportedFeature,
@@ -38,12 +40,16 @@ pub(super) async fn handle(
     let image = node.image();
     let registration = image.cluster.broker(node.node_id());
     let registered = registration.iter().flat_map(|it| &it.features);
-    let supported = if node.broker().is_some() {
+    let mut supported = if node.broker().is_some() {
         let quorum = registered.filter(|feature| feature.name == *KRAFT_VERSION).cloned();
-        feature_ranges().into_iter().chain(quorum).collect()
+        feature_ranges().into_iter().chain(quorum).chain([MIRROR_FEATURE.into()]).collect()
     } else {
         supported_features()
     };
+    // Only mirrors change its level, so it is no choice for kafka-features.
+    supported.retain(|it| it.name != MIRROR_FEATURE.0 || image.features.level(&it.name) > 0);
+    let offers_mirrors =
+        node.broker().is_some() && request.client_software_name == MillraceMirrorRequest::SOFTWARE;
     let offers_relay = node.broker().is_some_and(|it| relay::is_offered(it, context));
     let kraft_version = image.features.kraft_version();
     let quorum_feature = (kraft_version > 0).then_some((KRAFT_VERSION, kraft_version));
@@ -52,6 +58,7 @@ pub(super) async fn handle(
             .apis()
             .iter()
             .chain(offers_relay.then_some(&ApiKey::MillraceConsole))
+            .chain(offers_mirrors.then_some(&ApiKey::MillraceMirror))
             .filter_map(|api| {
                 let ours = versions_of(*api);
                 let range = (ours.min_version, ours.max_version);

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use millrace_engine::shard::call::GetStats;
 
-use super::{Broker, trends};
+use super::{Broker, mirrors, trends};
 
 /// The threshold of the alert `MillraceGroupMemoryAlmostFull`.
 const GROUP_MEMORY_PERCENT_MAX: usize = 80;
@@ -35,5 +35,6 @@ pub(super) async fn describe(broker: &Rc<Broker>) -> String {
     lines.extend(rejected.map(|(name, _)| format!("rejected-certificates=listener {name}")));
     lines.extend(broker.node_conditions.get().and_then(|get| get()).unwrap_or_default());
     lines.extend(trends::conditions(broker).await);
+    lines.extend(mirrors::report::conditions(broker).await);
     lines.join("\n")
 }

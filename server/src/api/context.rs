@@ -23,6 +23,7 @@ use super::conditions::NodeConditions;
 use super::fetch::SpareLists;
 use super::init_producer_id::ProducerIds;
 use super::metadata_owner::MetadataOwner;
+use super::mirrors::state::Mirrors;
 use super::node_logins::NodeLogins;
 use super::peer::Peer;
 use super::produce::SpareMessages;
@@ -93,6 +94,7 @@ pub struct Broker {
     pub(crate) reporter: OnceCell<Reporter>,
     pub(crate) node_conditions: OnceCell<NodeConditions>,
     pub(crate) share: ShareGroups,
+    pub(super) mirrors: Mirrors,
     pub(crate) tiering: HostedTiering,
     pub(super) transaction_requests: TransactionRequests,
     /// The memory budget for fetched records.
@@ -162,6 +164,7 @@ impl Broker {
             reporter: OnceCell::new(),
             node_conditions: OnceCell::new(),
             share: ShareGroups::default(),
+            mirrors: Mirrors::default(),
             tiering: HostedTiering::default(),
             transaction_requests: TransactionRequests::default(),
             response_memory: ResponseMemory::new(

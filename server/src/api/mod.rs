@@ -18,6 +18,7 @@ mod epoch_groups;
 mod grouping;
 pub(crate) mod leader;
 mod metadata_owner;
+pub(crate) mod mirrors;
 pub(crate) mod node_logins;
 mod on_controller;
 mod other_shards;
@@ -319,6 +320,7 @@ fn forward_or_handle(
             start_on_broker(Rc::clone(&broker), context.clone(), reader)
                 .or_else(|error| streams_group_heartbeat::refuse_huge(broker, context, error))
         }
+        ApiKey::MillraceMirror => tables::start_unlisted(broker, context, reader),
         _ => start_on_broker(broker, context, reader),
     });
     Ok(timer.measure(handled?))

@@ -51,6 +51,8 @@ pub struct Peer {
     pub waiting_produces: WaitingProduces,
     /// Whether a broker has sent the request of this client to the controller.
     pub(super) is_forwarded: bool,
+    /// Whether it is a user of the console, for whom another broker may vouch.
+    pub(super) is_of_console: bool,
     pub(super) principal: OnceCell<Principal>,
     /// The user's name as it is written and as Java reads it, if its password of PLAIN is valid with both. One is the principal.
     pub(super) name_forms: OnceCell<[String; 2]>,
@@ -127,6 +129,7 @@ impl Peer {
             address,
             listener,
             is_reading: Cell::new(false),
+            is_of_console: false,
             waiting_produces: WaitingProduces::default(),
             principal: principal.map_or_else(OnceCell::new, OnceCell::from),
             is_forwarded: false,

@@ -10,7 +10,7 @@ use millrace_formats::codec::{Reader, Wire};
 use super::authorization::{Operation, Permission, ResourceType};
 use super::{
     Broker, ControllerContext, NodeContext, Outcome, RequestContext, RequestError, ResponseFuture,
-    Service, consumer_memory, decode_body, on_controller, respond,
+    Service, consumer_memory, decode_body, mirrors, on_controller, respond,
 };
 use crate::protocol::messages::Request;
 use crate::protocol::{ApiKey, ErrorCode};
@@ -112,6 +112,12 @@ table! {
     delete_share_group_offsets::handle DeleteShareGroupOffsetsRequest [Delete Group, Read Topic],
 }
 
+// ApiVersions lists these only for millrace's own programs.
+table! {
+    UNLISTED in mirrors, fn start_unlisted(Rc<Broker>), respond, else start_on_broker;
+    handler::handle MillraceMirrorRequest [Describe Cluster, Alter Cluster],
+}
+
 table! {
     CONTROLLER in on_controller, fn start_on_controller(Rc<ControllerContext>), respond_if_active,
         else |node, context, reader| start_common(Service::Controller(node), context, reader);
@@ -129,6 +135,7 @@ table! {
     brokers::allocate_producer_ids AllocateProducerIdsRequest [ClusterAction Cluster],
     partitions::assign_to_dirs AssignReplicasToDirsRequest [ClusterAction Cluster],
     quorum::exchange MillraceQuorumRequest [ClusterAction Cluster],
+    mirrors::decide MillraceMirrorRequest [ClusterAction Cluster],
 }
 
 // Brokers and controllers both serve these.
@@ -201,7 +208,13 @@ pub fn permissions(api: ApiKey) -> &'static [Permission] {
             (Operation::Alter, ResourceType::Cluster),
         ];
     }
-    RECORDS.iter().chain(BROKER).chain(COMMON).find(|row| row.0 == api).map_or(&[], |row| row.1)
+    RECORDS
+        .iter()
+        .chain(BROKER)
+        .chain(COMMON)
+        .chain(UNLISTED)
+        .find(|row| row.0 == api)
+        .map_or(&[], |row| row.1)
 }
 
 impl NodeContext {

@@ -134,6 +134,7 @@ struct Shared<S> {
     stream: S,
     unsent: RefCell<Vec<Bytes>>,
     has_unsent: Event,
+    response_bytes_max: Cell<usize>,
     /// Requests without a response, oldest first. The slot is gone if the caller has given up.
     pending: RefCell<VecDeque<(i32, Weak<ResponseSlot>)>>,
     /// Why the connection has ended.
@@ -173,7 +174,7 @@ impl<S: StreamSocket> Shared<S> {
     async fn receive(&self) -> NodeErrorCause {
         let (mut buffer, mut largest_bytes) = (BytesMut::new(), 0);
         loop {
-            match split_frame(&mut buffer, NODE_RESPONSE_BYTES_MAX) {
+            match split_frame(&mut buffer, self.response_bytes_max.get()) {
                 Ok(Some(frame)) => {
                     largest_bytes = frame.len().max(largest_bytes);
                     if let Err(cause) = self.deliver(frame) {
@@ -316,6 +317,7 @@ impl NodeConnection {
             stream,
             unsent: RefCell::default(),
             has_unsent: Event::default(),
+            response_bytes_max: Cell::new(NODE_RESPONSE_BYTES_MAX),
             pending: RefCell::default(),
             closed: RefCell::default(),
             watchers: RefCell::default(),
@@ -387,6 +389,11 @@ impl NodeConnection {
     /// Sends requests of this API in `version_max` at most.
     pub fn limit_version(&mut self, api: ApiKey, version_max: i16) {
         self.versions.entry(api).and_modify(|version| *version = version_max.min(*version));
+    }
+
+    /// Closes the connection at a larger response.
+    pub(crate) fn limit_responses(&self, bytes_max: usize) {
+        self.shared.response_bytes_max.set(bytes_max);
     }
 
     /// The lowest and the highest version that the node supports, by API.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use millrace_metadata::bootstrap::feature_ranges;
 use millrace_metadata::features::KRAFT_VERSION;
+use millrace_metadata::mirrors::MIRROR_FEATURE;
 use millrace_metadata::record::FeatureRange;
 
 /// The features that the controllers require of a broker. `kraft.version` only tells how the controllers find each other, and the broker
@@ -14,7 +15,7 @@ pub(crate) fn supported_features() -> Vec<FeatureRange> {
         min_supported_version: 0,
         max_supported_version: 1,
     };
-    feature_ranges().into_iter().chain([quorum]).collect()
+    feature_ranges().into_iter().chain([quorum, MIRROR_FEATURE.into()]).collect()
 }
 
 /// The finalized features of a cluster that this release does not support.

@@ -18,7 +18,7 @@ pub mod controlled_shutdown;
 pub mod controller_channel;
 pub(crate) mod duplicate_id;
 pub(crate) mod features;
-mod fetched_partitions;
+pub(crate) mod fetched_partitions;
 pub mod forwarding;
 mod full_disk;
 mod hanging_disk;

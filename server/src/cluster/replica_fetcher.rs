@@ -25,7 +25,7 @@ use millrace_io::event::{Event, race};
 
 use self::ahead::Ahead;
 use super::connection::{NodeConnection, broker_address};
-use super::fetched_partitions::{FetchedPartitions, PartitionFetch};
+use super::fetched_partitions::{FetchedPartitions, Session};
 use super::throttle::ReplicationThrottle;
 use crate::limits::{REPLICA_INTERRUPT_INTERVAL_MS, REPLICA_RETRY_MS_MIN};
 use crate::memory_budget::MemoryBudget;
@@ -82,13 +82,6 @@ pub async fn replicate(
             }
         }
     }
-}
-
-/// The state of an incremental fetch session.
-#[derive(Debug, Clone, Copy, Default)]
-struct Session {
-    id: i32,
-    epoch: i32,
 }
 
 /// Fetches partitions from one leader.
@@ -151,13 +144,7 @@ impl Fetcher {
         if known.is_some_and(|known| known.position.leader_epoch == position.leader_epoch) {
             return;
         }
-        let new = PartitionFetch {
-            position,
-            is_in_session: false,
-            failures: 0,
-            paused_until: Some(Nanos::NEVER),
-        };
-        partitions.by_id.entry(id).or_insert(new).failures = 0;
+        partitions.add(id, position);
         partitions.resume(id, position);
         self.has_changes.raise();
     }
@@ -224,33 +211,17 @@ impl Fetcher {
                     Ok(response) => response,
                     Err(end) => return end,
                 };
+            session = match session.after(&response) {
+                Ok(next) => next,
+                Err(error) => return ConnectionEnd::Failed(error),
+            };
             if response.error_code != 0 {
                 self.partitions.borrow_mut().forget_session();
-                match ErrorCode::from_code(response.error_code) {
-                    Some(
-                        ErrorCode::FetchSessionIdNotFound
-                        | ErrorCode::InvalidFetchSessionEpoch
-                        | ErrorCode::FetchSessionTopicIdError,
-                    ) if session.id != 0 => {
-                        session = Session::default();
-                        continue;
-                    }
-                    code => {
-                        let name = code.map_or("unknown error", ErrorCode::name);
-                        return ConnectionEnd::Failed(format!("Fetch failed: {name}"));
-                    }
-                }
+                continue;
             }
             if self.failures.replace(0) > 0 {
                 tracing::info!(leader = self.leader, "fetching from the leader again");
             }
-            session = match response.session_id {
-                0 => Session::default(),
-                id if id == session.id => {
-                    Session { epoch: session.epoch.checked_add(1).unwrap_or(1), ..session }
-                }
-                id => Session { id, epoch: 1 },
-            };
             self.session_id.set(session.id);
             let has_backlog = response.has_backlog;
             let items = self.items_of(response, &ahead);

@@ -13,6 +13,7 @@ use super::cluster_view::ClusterView;
 use super::controller_metrics::put_controller;
 use super::health::Health;
 use super::kafka_metrics::put_kafka_metrics;
+use super::mirror_metrics::put_mirrors;
 use super::process::ProcessStats;
 use super::prometheus::{Exposition, MetricFamily, MetricType};
 use super::quarantine::count_quarantined;
@@ -57,6 +58,7 @@ pub(super) fn exposition(
     put_fetch_stages(&mut out, reports);
     put_kafka_metrics(&mut out, view);
     view.shares.put(&mut out);
+    put_mirrors(&mut out, reports, broker.config.millrace.metrics_partitions_max);
     put_tiering(&mut out, reports, broker.config.millrace.metrics_partitions_max);
     for (old, new) in deprecated::aliases(Place::Metric) {
         out.copy_family(new, old, &deprecated::warning((old, new)));

@@ -12,6 +12,7 @@ mod health;
 mod kafka_metrics;
 mod mbeans;
 mod metrics;
+mod mirror_metrics;
 mod node_report;
 mod process;
 mod prometheus;

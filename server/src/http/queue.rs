@@ -22,10 +22,11 @@ use tokio::time::timeout;
 use super::RunningBroker;
 use super::group_counts::GroupCounts;
 use super::share_metrics::ShareInventory;
-use crate::api::Broker;
+use crate::api::{Broker, mirrors};
 use crate::limits::{ADMIN_QUEUE_MAX, ADMIN_SHARD_TIMEOUT_MS};
 use crate::metrics::KeyedCounters;
 use crate::metrics::sockets::SocketCounts;
+use crate::protocol::messages::millrace_mirror::MirrorReport;
 use crate::stages::phases::RequestPhases;
 use crate::stages::{FetchHistograms, ProduceHistograms, SlowProduce};
 
@@ -93,6 +94,8 @@ pub struct ShardReport {
     pub is_retention_suspended: bool,
     /// Empty unless requested.
     pub inventory: Inventory,
+    /// Of the whole broker, with the inventory of the first shard.
+    pub mirrors: Vec<MirrorReport>,
 }
 
 /// The partitions and groups of a shard, and counters with a key. Long lists are in slices.
@@ -219,13 +222,19 @@ async fn receive_all<T>(
     Ok(received)
 }
 
-async fn report(ctx: &Broker, content: ReportContent) -> ShardReport {
+async fn report(ctx: &Rc<Broker>, content: ReportContent) -> ShardReport {
     let shard = ctx.client.shard();
     let (inventory, slowest_since) = match content {
         ReportContent::Inventory { groups_max } => (take_inventory(ctx, groups_max).await, None),
         ReportContent::SlowestSince(since) => (Inventory::default(), Some(since)),
     };
+    let mirrors = if shard == 0 && slowest_since.is_none() {
+        mirrors::report::describe(ctx, "").await
+    } else {
+        Vec::new()
+    };
     let stats = *ctx.client.call(shard, GetStats).await;
+    ctx.metrics.publish_calls(ctx.client.stats());
     let stages = ctx.stages.borrow();
     ShardReport {
         shard,
@@ -241,6 +250,7 @@ async fn report(ctx: &Broker, content: ReportContent) -> ShardReport {
         is_retention_suspended: BrokerOverrides::of(&ctx.image().configs, ctx.node_id())
             .suspends_retention(),
         inventory,
+        mirrors,
     }
 }
 

@@ -13,6 +13,7 @@ use millrace_engine::boot::cluster::{ClusterHooks, ClusterMember};
 use millrace_engine::boot::{BrokerIdentity, EngineSettings, ShardServer};
 use millrace_engine::rpc::ShardClient;
 use millrace_io::Env;
+use millrace_io::event::race;
 use millrace_metadata::record::Endpoint;
 use millrace_store::Store;
 
@@ -21,7 +22,8 @@ use super::listeners::Addresses;
 use super::promotion::Promotion;
 use super::{LaunchError, certificates, startup_topics, token_keys};
 use crate::api::{
-    Broker, MetadataOwner, Service, deliver_markers, node_logins, on_shard, serve_other_shards,
+    Broker, MetadataOwner, Service, deliver_markers, mirrors, node_logins, on_shard,
+    serve_other_shards,
 };
 use crate::cluster::controlled_shutdown::ShutdownRequest;
 use crate::cluster::controller_channel::ControllerChannel;
@@ -197,7 +199,7 @@ impl ServerTemplate {
         broker.client.env().spawn(serve_other_shards(Rc::clone(&broker)));
         let (ctx, admin_queue) = (Rc::clone(&broker), self.admin_queue);
         broker.client.env().spawn(async move { admin_queue.serve(ctx).await });
-        log_metrics(&broker).await;
+        race(log_metrics(&broker), mirrors::run(&broker)).await;
     }
 }
 

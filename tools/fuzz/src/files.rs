@@ -499,6 +499,7 @@ fn group_seeds() -> Vec<Vec<u8>> {
         committed_ms: 7,
         expires_ms: None,
         topic_id: Uuid(3),
+        is_mirrored: false,
     };
     let group = GroupMetadataValue::sample_of(4, &mut Sampler::new(3));
     let place = ("group", "orders", 3);

@@ -18,7 +18,7 @@ from .console_cluster import NEEDS, SCRAM, SecuredCluster
 from .secured import USERS, Site, password, set_password
 
 OURS: dict[str, Any] = {"stage": FRESH, "targets": ("millrace",)}
-SASL_HANDSHAKE, CREATE_ACLS, SASL_AUTHENTICATE, ALTER_CLIENT_QUOTAS, CONSOLE = 17, 30, 36, 49, 19001
+SASL_HANDSHAKE, CREATE_ACLS, SASL_AUTHENTICATE, ALTER_CLIENT_QUOTAS, CONSOLE, MIRROR = 17, 30, 36, 49, 19001, 19002
 CLUSTER_DENIED, UNSUPPORTED_VERSION, INVALID_REQUEST = 31, 35, 42
 RELAY = wire.string("millrace-console-relay")
 TOPIC = "alice-orders"
@@ -80,6 +80,10 @@ def expect_guarded_api(cluster: SecuredCluster) -> None:
             connection.send(frame)
             found = wire.Reader(connection.receive()[1]).take("bh")[1]
             expect(found == code, f"{what}: error {found} instead of {code}")
+        for action, code in ((b"\0", 0), (b"\4", CLUSTER_DENIED)):  # Describe and delete.
+            node.send(wrapped(wire.request(MIRROR, 0, action + b"\1\0\1\0\1\0", flexible=True), "admin"))
+            found = wire.Reader(node.receive()[1]).take("bhbibibh")[-1]
+            expect(found == code, f"a relayed request about mirrors: error {found} instead of {code}")
     with internal(cluster, "node", cluster.brokers[2].controller_port) as controller:
         expect_not_served(controller)
 

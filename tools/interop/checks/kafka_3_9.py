@@ -22,9 +22,9 @@ MIGRATES = "zookeeper.metadata.migration.enable"
 REMEDY = "still migrating from ZooKeeper"
 
 
-def use_old_kafka() -> Path:
+def use_old_kafka(version: str = VERSION) -> Path:
     """Applies to all nodes in the process of this check."""
-    BrokerNode.jars = Controller.jars = provision.kafka(VERSION)
+    BrokerNode.jars = Controller.jars = provision.kafka(version)
     # This binding would ignore the configuration of the log.
     for jar in Controller.jars.glob("slf4j-reload4j-*"):
         jar.unlink(missing_ok=True)
@@ -41,6 +41,15 @@ def dynamic_quorum(context: Context) -> None:
 def old_combined_nodes(context: Context) -> None:
     use_old_kafka()
     combined_nodes(context)
+
+
+def start_zookeeper(context: Context, jars: Path, port: int) -> subprocess.Popen[bytes]:
+    file = context.work / "zoo.cfg"
+    file.write_text(f"dataDir={context.work}/zookeeper\nclientPortAddress=127.0.0.1\nclientPort={port}\nadmin.enableServer=false\n")
+    command = kafka_node.java("org.apache.zookeeper.server.ZooKeeperServerMain", file, options=SMALL_JVM, jars=jars)
+    zookeeper = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    kafka_node.wait_for_port(port, zookeeper, WAIT_SECONDS)
+    return zookeeper
 
 
 def expect_refusal(node: Node) -> None:
@@ -83,11 +92,7 @@ def from_zookeeper(context: Context) -> None:
     [controller], brokers = cluster.controllers.values(), list(cluster.brokers.values())
     cluster.overrides |= static_quorum({controller.id: controller.bootstrap}) | {
         "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT", "inter.broker.listener.name": "PLAINTEXT"}
-    file = context.work / "zoo.cfg"
-    file.write_text(f"dataDir={context.work}/zookeeper\nclientPortAddress=127.0.0.1\nclientPort={port}\nadmin.enableServer=false\n")
-    command = kafka_node.java("org.apache.zookeeper.server.ZooKeeperServerMain", file, options=SMALL_JVM, jars=jars)
-    zookeeper = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-    kafka_node.wait_for_port(port, zookeeper, WAIT_SECONDS)
+    zookeeper = start_zookeeper(context, jars, port)
     begin_migration(context, cluster, f"127.0.0.1:{port}")
     for node in brokers:
         node.overrides = {}

@@ -16,6 +16,7 @@ from client import run
 from provision import ROOT, prometheus_command
 from target import TEST_SETTINGS
 from . import confluent
+from .mirror import Mirror, node
 from .startup import wait_for_log
 
 FILES = ROOT / "docs" / "monitoring"
@@ -151,8 +152,10 @@ def real_metrics(context):
                          "offsets.topic.replication.factor": 1, "share.coordinator.state.topic.replication.factor": 1,
                          "share.coordinator.state.topic.num.partitions": 2, **object_store.directory(context.work / "store"),
                          "remote.log.manager.task.interval.ms": 500, "rlmm.config.remote.log.metadata.topic.num.partitions": 1}
-    with broker, Prometheus(context.work, admin_port) as prometheus:
+    with broker, Prometheus(context.work, admin_port) as prometheus, node(context, "source") as source:
         create_activity(context, broker)
+        confluent.create(source, "mirrored")
+        Mirror(context, source, broker).start()
         confluent.create(context, "tiered", config={"remote.storage.enable": "true"})
         worker = take_from_queue(context)
 

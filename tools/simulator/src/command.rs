@@ -82,6 +82,9 @@ pub struct Args {
     /// run. With 11 or more, the command also fails if a kind of recovery never happens.
     #[arg(long, requires = "clusters", conflicts_with_all = ["share_groups", "tiered"])]
     recoveries: bool,
+    /// Let a second cluster mirror each of these, and take over from it.
+    #[arg(long, requires = "clusters", conflicts_with_all = ["share_groups", "tiered", "recoveries"])]
+    mirrors: bool,
     /// Disable these parts of the workload.
     #[arg(long, value_delimiter = ',')]
     without: Vec<Feature>,
@@ -211,6 +214,8 @@ pub fn run_command(args: &Args, out: &mut dyn Write) -> io::Result<ExitCode> {
                 run_clusters(args, &cluster::share::RUNS, clusters, &mut totals, out)?;
             } else if args.tiered {
                 run_clusters(args, &cluster::tiering::RUNS, clusters, &mut totals, out)?;
+            } else if args.mirrors {
+                run_clusters(args, &cluster::mirrors::RUNS, clusters, &mut totals, out)?;
             } else if args.recoveries {
                 run_clusters(args, &cluster::recoveries::RUNS, clusters, &mut totals, out)?;
             } else {

@@ -7,6 +7,7 @@ use clap::ValueEnum;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use millrace_base::fault_injection::{InjectedFault, active_fault, set_active_fault};
 
+use super::cluster::mirrors::{EVENTS, Event};
 use super::cluster::quorum::scenarios::{QUORUM_SCENARIOS, QuorumScenario};
 use super::cluster::recoveries::{RECOVERIES, Recovery};
 use super::cluster::scenarios::{SCENARIOS, Scenario};
@@ -36,6 +37,8 @@ enum Detector {
     Tiering,
     /// Clusters with an operator, with the seeds that begin with this recovery.
     Recoveries(Recovery),
+    /// Pairs of clusters with a mirror, with the seeds of this event.
+    Mirrors(Event),
 }
 
 /// Maximum number of runs per detector. There is no time limit, so that the result is the same on a busy machine.
@@ -139,6 +142,11 @@ fn detectors(injected: InjectedFault) -> &'static [Detector] {
         InjectedFault::ObeyRecoveredCopy | InjectedFault::ShareBucketWithCopy => {
             &[Detector::Recoveries(Recovery::Drill)]
         }
+        InjectedFault::KeepSourceProducerIds | InjectedFault::WriteToMirror => {
+            &[Detector::Mirrors(Event::Switch)]
+        }
+        InjectedFault::KeepMirroredTransactions => &[Detector::Mirrors(Event::Failover)],
+        InjectedFault::TrustMirrorSource => &[Detector::Mirrors(Event::SourceLoss)],
         InjectedFault::TrustLastLeader => &[Detector::Recoveries(Recovery::OldBrokerDisk)],
         InjectedFault::BelieveAnyCaller => &[Detector::Recoveries(Recovery::ReusedAddress)],
         InjectedFault::JoinSecondCluster => &[Detector::Recoveries(Recovery::EmptyControllers)],
@@ -300,6 +308,9 @@ fn run_detector(detector: Detector, seed: u64) -> Option<FailedRun> {
         Detector::Tiering => detect_with_cluster(&cluster::tiering::RUNS, seed),
         Detector::Recoveries(first) => {
             detect_with_cluster(&cluster::recoveries::RUNS, first as u64 + (seed - 1) * RECOVERIES)
+        }
+        Detector::Mirrors(event) => {
+            detect_with_cluster(&cluster::mirrors::RUNS, event as u64 + (seed - 1) * EVENTS)
         }
         Detector::IoFaults => {
             let points = io_faults::io_fault_points(seed).into_iter().step_by(IO_FAULT_INTERVAL);

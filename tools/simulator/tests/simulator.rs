@@ -146,6 +146,14 @@ fn tiered_topics_keep_their_records_and_leave_no_objects() {
 }
 
 #[test]
+fn mirrors_keep_records_through_switches_failovers_and_losses_of_the_source() {
+    for seed in 0..cluster::mirrors::EVENTS {
+        let (outcome, _) = cluster::mirrors::run(seed, false);
+        assert_eq!(outcome.failure, None, "replay: {}", cluster::mirrors::replay_arguments(seed));
+    }
+}
+
+#[test]
 fn last_copies_survive_the_recoveries_of_an_operator() {
     use cluster::recoveries::{self, Recovery};
     // The last seed starts old backups before the restore.

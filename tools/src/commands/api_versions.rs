@@ -19,7 +19,7 @@ use crate::output::Output;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// APIs that brokers do not offer to clients.
-const INTERNAL_APIS: [ApiKey; 12] = [
+const INTERNAL_APIS: [ApiKey; 13] = [
     ApiKey::Vote,
     ApiKey::BeginQuorumEpoch,
     ApiKey::EndQuorumEpoch,
@@ -32,6 +32,7 @@ const INTERNAL_APIS: [ApiKey; 12] = [
     ApiKey::AssignReplicasToDirs,
     ApiKey::MillraceQuorum,
     ApiKey::MillraceConsole,
+    ApiKey::MillraceMirror,
 ];
 
 /// Key, name and versions of the APIs of Kafka's brokers that [`ApiKey`] lacks.

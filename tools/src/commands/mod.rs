@@ -3,6 +3,7 @@
 mod acls;
 mod api_versions;
 mod cluster;
+mod cluster_mirrors;
 mod configs;
 mod connection;
 mod console_consumer;
@@ -103,6 +104,8 @@ enum KafkaCommand {
     Transactions(transactions::TransactionsArgs),
     /// Reports the problems of a cluster with their remedies, or whether it is safe to restart a node.
     Health(health::HealthArgs),
+    /// Copies topics of another cluster with their offsets, and switches or fails over to the copies.
+    ClusterMirrors(cluster_mirrors::MirrorsArgs),
     /// Checks a running Kafka cluster before it moves to millrace.
     Migrate(migrate::MigrateArgs),
     /// Finds the rack and the external address of a broker's pod, for the Helm chart.
@@ -206,6 +209,7 @@ impl KafkaCommand {
             Self::Groups(args) => args.run(out),
             Self::Transactions(args) => args.run(out),
             Self::Health(args) => args.run(out),
+            Self::ClusterMirrors(args) => args.run(out),
             Self::Migrate(args) => args.run(out),
             Self::KubernetesLookup(args) => args.run(out),
         }

@@ -40,7 +40,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "fanout handshake_memory tiering_calls",
             "remote_reads stages tls_stream",
             "cluster fetch_reader fetch_sessions log_levels metrics pacer",
-            "controller",
+            "controller mirror",
             "api",
             "document http net tiering",
             "cli console supervisor",

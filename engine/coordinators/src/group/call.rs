@@ -41,6 +41,8 @@ typed_calls! {
     Leave(LeaveCall) -> Result<Vec<LeaveResult>, GroupError>,
     /// Stores offsets. The results have the order of the call.
     OffsetCommit(OffsetCommitCall) -> Result<Vec<TopicResults>, GroupError>,
+    /// Stores offsets of a mirror's source. The reply is false if the group keeps some of its own.
+    CopyOffsets(CopyOffsetsCall) -> Result<bool, GroupError>,
     /// Stores offsets that take effect when their transaction commits.
     TxnOffsetCommit(TxnOffsetCommitCall) -> Result<Vec<TopicResults>, TxnOffsetCommitError>,
     /// Reads committed offsets of one group.
@@ -88,6 +90,7 @@ impl GroupCall {
             Self::Heartbeat(call) => &call.group_id,
             Self::Leave(call) => &call.group_id,
             Self::OffsetCommit(call) => &call.group_id,
+            Self::CopyOffsets(call) => &call.group_id,
             Self::ConsumerHeartbeat(call) => &call.group_id,
             Self::ResolvePatterns(call) => &call.group_id,
             Self::StreamsHeartbeat(call) => &call.group_id,
@@ -114,6 +117,7 @@ impl GroupCall {
     pub fn is_write(&self) -> bool {
         match self {
             Self::OffsetCommit(_)
+            | Self::CopyOffsets(_)
             | Self::TxnOffsetCommit(_)
             | Self::OffsetDelete(_)
             | Self::ShareAlterOffsets(_)
@@ -306,6 +310,17 @@ pub struct OffsetCommitCall {
     pub retention_ms: Option<i64>,
     /// The offsets by topic.
     pub topics: Vec<OffsetCommitTopic>,
+}
+
+/// The offsets that a group has committed in the source of a mirror, for one topic.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CopyOffsetsCall {
+    /// The group.
+    pub group_id: String,
+    /// The offsets.
+    pub topic: OffsetCommitTopic,
+    /// When the mirror took on the topic. Local commits since then are never overwritten.
+    pub since_ms: i64,
 }
 
 /// `TxnOffsetCommit`. The shard checks the producer before the coordinator gets the call.

@@ -2,6 +2,7 @@
 
 mod in_transaction;
 mod memory;
+mod mirrored;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -477,6 +478,7 @@ fn stored_offset(
         committed_ms,
         expires_ms,
         topic_id: topic.topic_id,
+        is_mirrored: false,
     }
 }
 

@@ -43,6 +43,7 @@ millrace_formats::message! {
         commit_timestamp: i64,
         expire_timestamp: i64 [1..=1] = -1,
         topic_id: Uuid [4.., tag 0],
+        is_mirrored: bool [4.., tag 10000],
     }
 
     /// The key of a classic group.
@@ -88,6 +89,8 @@ pub struct StoredOffset {
     pub expires_ms: Option<TimestampMs>,
     /// The topic id, or zero if it is unknown.
     pub topic_id: TopicId,
+    /// Whether a mirror has copied it from another cluster.
+    pub is_mirrored: bool,
 }
 
 /// A decoded record of `__consumer_offsets`.
@@ -220,6 +223,7 @@ pub fn offset_record(
             commit_timestamp: value.committed_ms,
             expire_timestamp: value.expires_ms.unwrap_or(-1),
             topic_id: value.topic_id,
+            is_mirrored: value.is_mirrored,
         };
         encode_prefixed(version, &fields, version)
     });
@@ -263,6 +267,7 @@ impl From<OffsetCommitValue> for StoredOffset {
             committed_ms: fields.commit_timestamp,
             expires_ms: (fields.expire_timestamp >= 0).then_some(fields.expire_timestamp),
             topic_id: fields.topic_id,
+            is_mirrored: fields.is_mirrored,
         }
     }
 }

@@ -185,6 +185,18 @@ impl BatchHeader {
         head
     }
 
+    /// Inverts the bits of `mask` in the producer id, if there is one. A valid checksum stays valid.
+    #[must_use]
+    pub fn with_masked_producer(self, mask: ProducerId) -> Self {
+        if !self.has_producer_id() {
+            return self;
+        }
+        let masked = Self { producer_id: self.producer_id ^ mask, ..self };
+        let (before, records_len) =
+            (checksum(&self.to_bytes(), &[]), self.size_bytes() - HEADER_BYTES);
+        Self { crc: updated_checksum(before, &masked.to_bytes(), records_len), ..masked }
+    }
+
     /// The size of the whole batch including its header, in bytes.
     #[must_use]
     pub const fn size_bytes(&self) -> usize {
@@ -339,10 +351,15 @@ pub fn stamp_timestamps(
     };
     put(head, ATTRIBUTES, attributes.to_be_bytes());
     put(head, MAX_TIMESTAMP, max_timestamp.to_be_bytes());
+    let crc = updated_checksum(head_crc_before, head, records_len);
+    put(head, CRC, crc.to_be_bytes());
+}
+
+/// The checksum of a batch whose header has changed, and still has the old one.
+fn updated_checksum(head_crc_before: u32, head: &[u8; HEADER_BYTES], records_len: usize) -> u32 {
     // A CRC is linear: it changes by the difference between the two headers, shifted past the records.
     let difference = head_crc_before ^ checksum(head, &[]);
-    let crc = crc::combine(difference, u32::from_be_bytes(field(head, CRC)), records_len);
-    put(head, CRC, crc.to_be_bytes());
+    crc::combine(difference, u32::from_be_bytes(field(head, CRC)), records_len)
 }
 
 /// Reads the field at a position from [`layout`](super::layout).

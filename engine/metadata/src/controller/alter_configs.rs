@@ -16,6 +16,7 @@ use super::{Controller, STRING_BYTES_MAX};
 use crate::broker_config::{BrokerOverrides, ConfigUpdates, ResourceConfigError, TopicProperty};
 use crate::configs::{ConfigMap, ConfigResource, ResourceKind};
 use crate::group_config::{DEAD_LETTER_TOPIC, dead_letter_topic};
+use crate::mirrors::{COMPACTION_SETTINGS, is_read_only};
 use crate::topic_config::value::ConfigType;
 use crate::topic_config::value::ConfigValueError;
 use crate::topic_config::{self, TopicConfig, TopicConfigError};
@@ -88,6 +89,27 @@ impl Controller {
         self.check_resource(&resource)?;
         let current = batch.image().configs.get(&resource).cloned().unwrap_or_default();
         let changes = changes(&resource, &current)?;
+        let is_changed =
+            |key: &&str| changes.get(*key).is_some_and(|new| new.as_ref() != current.get(*key));
+        if resource.kind == ResourceKind::TOPIC
+            && is_read_only(&batch.image().configs, name)
+            && let Some(key) = COMPACTION_SETTINGS.into_iter().find(is_changed)
+        {
+            return Err(ControllerError::PolicyViolation(format!(
+                "The topic is mirrored. Change {key} in the source."
+            )));
+        }
+        self.update_resource(batch, resource, changes)
+    }
+
+    pub(super) fn update_resource(
+        &self,
+        batch: &mut WriteBatch,
+        resource: ConfigResource,
+        changes: ConfigUpdates,
+    ) -> Result<(), ControllerError> {
+        let (kind, name) = (resource.kind.0, &*resource.name);
+        let current = batch.image().configs.get(&resource).cloned().unwrap_or_default();
         let mut values = (*current).clone();
         for (name, value) in &changes {
             // A longer name that is already stored can still be deleted.

@@ -12,6 +12,7 @@ use super::cluster_calls::{
     JoinBroker, ListReassignments, Tick, WriteNoOp,
 };
 use super::error::ControllerError;
+use super::mirror_change::ChangeMirror;
 use super::scram::AlterScramCredentials;
 use super::tokens::{ChangeToken, CreateToken, RemoveExpiredTokens};
 use crate::access::QuotaEntity;
@@ -46,6 +47,8 @@ typed_calls! {
     ChangeToken(Box<ChangeToken>) -> Result<TimestampMs, ControllerError>,
     /// Removes expired delegation tokens. The reply is their number.
     RemoveExpiredTokens(RemoveExpiredTokens) -> usize,
+    /// Creates, changes or deletes a mirror.
+    ChangeMirror(Box<ChangeMirror>) -> Result<(), ControllerError>,
     /// Sets and removes client quotas. Each entity has a single result.
     AlterClientQuotas(AlterClientQuotas) -> Vec<(QuotaEntity, Result<(), ControllerError>)>,
     /// Adds access control entries.
@@ -105,6 +108,7 @@ impl ControllerCall {
             Self::AlterConfigs(call) => call.validate_only,
             Self::AlterClientQuotas(call) => call.validate_only,
             Self::UpdateFeatures(call) => call.validate_only,
+            Self::ChangeMirror(call) => call.validate_only,
             _ => false,
         }
     }

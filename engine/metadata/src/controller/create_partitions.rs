@@ -13,6 +13,7 @@ use super::topic_name::OF_FIXED_SIZE;
 use super::write_batch::WriteBatch;
 use super::{CALL_PARTITIONS_MAX, Controller, Random, assignment};
 use crate::broker_config::TopicProperty;
+use crate::mirrors::is_read_only;
 use crate::topics::TopicImage;
 
 impl Controller {
@@ -36,6 +37,9 @@ impl Controller {
             }
             let result = if duplicates.contains(&topic.name) {
                 Err(ControllerError::InvalidRequest("Duplicate topic name.".to_owned()))
+            } else if is_read_only(&self.image.configs, &topic.name) {
+                let message = "The topic is mirrored. Add the partitions in the source.";
+                Err(ControllerError::PolicyViolation(message.to_owned()))
             } else {
                 self.add_partitions(batch, &topic, random)
             };
@@ -44,7 +48,7 @@ impl Controller {
         results
     }
 
-    fn add_partitions(
+    pub(super) fn add_partitions(
         &self,
         batch: &mut WriteBatch,
         requested: &NewPartitions,

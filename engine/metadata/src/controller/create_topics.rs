@@ -52,7 +52,7 @@ impl Controller {
         topics.iter().map(of).fold(0, i64::saturating_add)
     }
 
-    fn create_topic(
+    pub(super) fn create_topic(
         &self,
         batch: &mut WriteBatch,
         topic: NewTopic,

@@ -25,6 +25,8 @@ mod elect_leaders;
 pub mod error;
 pub mod internal_topics;
 mod min_isr;
+pub mod mirror_change;
+mod mirrors;
 pub mod offsets_topic;
 mod producer_ids;
 mod racks;
@@ -246,6 +248,7 @@ impl Controller {
             C::RemoveExpiredTokens(_) => {
                 R::RemoveExpiredTokens(tokens::remove_expired(batch, now_ms))
             }
+            C::ChangeMirror(it) => R::ChangeMirror(self.change_mirror(batch, &it, now_ms, random)),
             C::CreateAcls(call) => R::CreateAcls(acls::create(batch, &call, random)),
             C::DeleteAcls(call) => R::DeleteAcls(acls::delete(batch, &call)),
             C::UnregisterBroker(call) => {

@@ -40,7 +40,8 @@ pub fn can_tier(name: &str) -> bool {
 }
 
 /// Whether brokers create the topic for their own state.
-pub(super) fn is_of_broker(name: &str) -> bool {
+#[must_use]
+pub fn is_of_broker(name: &str) -> bool {
     is_internal(name) || name == REMOTE_LOG_METADATA
 }
 

@@ -127,7 +127,7 @@ impl Controller {
         Ok(())
     }
 
-    fn check_other_nodes(
+    pub(super) fn check_other_nodes(
         &self,
         image: &MetadataImage,
         name: &str,

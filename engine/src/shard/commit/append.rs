@@ -34,6 +34,9 @@ impl QueuedAppend {
         if partition.unrecoverable_tail.is_some() {
             return Err(AppendError::Storage);
         }
+        if partition.config.is_mirrored && !inject_fault!(WriteToMirror) {
+            return Err(AppendError::Mirrored);
+        }
         if self.acks == Acks::All && !partition.has_enough_in_sync() {
             return Err(AppendError::NotEnoughReplicas);
         }
@@ -216,6 +219,9 @@ impl Shard {
             }
             PendingAppend::Replication(place) => {
                 self.complete_replication(now, id, place, result, effects)
+            }
+            PendingAppend::Mirror(place) => {
+                self.complete_mirroring(now, id, place, result.is_ok(), effects)
             }
             PendingAppend::Controller => self.on_controller_written(now, result.is_ok(), effects),
         }

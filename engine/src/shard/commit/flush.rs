@@ -138,7 +138,12 @@ impl Shard {
         let Some(partition) = self.partition_mut(id) else { return };
         // Coordinators wait until their records are durable after all.
         let is_client = |waiter: &PendingAppend| {
-            matches!(waiter, PendingAppend::Produce { .. } | PendingAppend::Replication(_))
+            matches!(
+                waiter,
+                PendingAppend::Produce { .. }
+                    | PendingAppend::Replication(_)
+                    | PendingAppend::Mirror(_)
+            )
         };
         let waiters = partition.acks.release_matching(is_client);
         if is_news {

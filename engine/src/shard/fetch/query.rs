@@ -1,7 +1,7 @@
 //! Queries about partitions that are not reads of their records.
 
 use millrace_base::typed_call::TypedCall;
-use millrace_formats::types::{LeaderEpoch, Offset, TopicPartition};
+use millrace_formats::types::{LeaderEpoch, Offset, ProducerId, TopicPartition};
 
 use crate::partition::Partition;
 use crate::partition::append::Clock;
@@ -220,14 +220,19 @@ impl Shard {
 
     fn producer_infos(&self, id: TopicPartition) -> Result<Vec<ProducerInfo>, ReadError> {
         let partition = self.partition(id).ok_or(self.unavailable_reason(id))?;
-        let view = |(producer_id, producer): (_, &ProducerState)| ProducerInfo {
-            producer_id,
-            epoch: producer.epoch(),
-            last_sequence: producer.last_sequence(),
-            last_timestamp: producer.last_timestamp(),
-            coordinator_epoch: producer.coordinator_epoch(),
-            txn_first_offset: producer.transaction_first_offset().unwrap_or(-1),
-        };
-        Ok(partition.producers.iter().map(view).collect())
+        Ok(partition.producers.iter().map(producer_info).collect())
+    }
+}
+
+pub(in crate::shard) fn producer_info(
+    (producer_id, producer): (ProducerId, &ProducerState),
+) -> ProducerInfo {
+    ProducerInfo {
+        producer_id,
+        epoch: producer.epoch(),
+        last_sequence: producer.last_sequence(),
+        last_timestamp: producer.last_timestamp(),
+        coordinator_epoch: producer.coordinator_epoch(),
+        txn_first_offset: producer.transaction_first_offset().unwrap_or(-1),
     }
 }

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use millrace_formats::types::{LogId, TopicPartition};
 use millrace_metadata::broker_config::{BrokerOverrides, RETENTION_SUSPENDED};
-use millrace_metadata::configs::ResourceKind;
 use millrace_metadata::controller::topic_name::{REMOTE_LOG_METADATA, SHARE_GROUP_STATE, can_tier};
 use millrace_metadata::delta::{MetadataDelta, MetadataUpdate, PartitionOfTopic};
+use millrace_metadata::mirrors::is_read_only;
 use millrace_metadata::support::topic_refusal;
 use millrace_metadata::topic_config::{CleanupPolicy, TopicConfig};
 use millrace_metadata::topics::{PartitionImage, TopicImage};
@@ -172,12 +172,15 @@ impl Shard {
     fn config_of(&self, topic: &str) -> Arc<TopicConfig> {
         let defaults = &self.dynamic_settings.topic_defaults;
         let recovery = if defaults.has_store { self.image.recovery() } else { 0 };
-        let empty = (recovery != 0 || self.is_retention_suspended).then(Arc::default);
+        let is_mirrored = is_read_only(&self.image.configs, topic);
+        let empty =
+            (recovery != 0 || is_mirrored || self.is_retention_suspended).then(Arc::default);
         let Some(overrides) = self.image.configs.get_topic(topic).or(empty.as_ref()) else {
             return Arc::clone(defaults);
         };
         let (mut config, errors) = TopicConfig::parse_lenient(overrides, defaults);
         config.quorum_recovery = recovery;
+        config.is_mirrored = is_mirrored;
         config.remote_storage_enable &= can_tier(topic);
         // The default policy of the broker may have changed since tiering was turned on.
         config.cleanup_policy.compact &= !config.is_tiered();
@@ -198,6 +201,10 @@ impl Shard {
         }
         if self.is_retention_suspended && !is_internal_topic(topic) && topic != REMOTE_LOG_METADATA
         {
+            suspend_retention(&mut config);
+            config.min_compaction_lag_ms = i64::MAX;
+        } else if is_mirrored {
+            // The log start follows the source. While that is unreachable, this may be the only copy.
             suspend_retention(&mut config);
         }
         for error in errors.iter().filter(|error| !config.applies_despite(error)) {
@@ -231,7 +238,7 @@ impl Shard {
     }
 
     fn apply_configs(&mut self, delta: &MetadataDelta, reconfigured: &mut Vec<TopicPartition>) {
-        let topics = delta.configs.keys().filter(|resource| resource.kind == ResourceKind::TOPIC);
+        let topics = delta.configs.keys().filter(|resource| resource.kind.is_of_topic());
         for resource in topics {
             if let Some(topic) = self.image.topics.by_name(&resource.name).cloned() {
                 self.apply_topic_config(&topic, reconfigured);

@@ -72,12 +72,11 @@ pub(super) fn may_lose_records<W>(
         || (may_be_committed && !partition.config.unclean_leader_election_enable)
 }
 
-/// Makes retention and compaction keep all records. Those that are uploaded still leave the disk.
+/// Makes retention keep all records. Those that are uploaded still leave the disk.
 pub(super) fn suspend_retention(config: &mut TopicConfig) {
     config.local_retention_ms = config.local_retention_ms_max();
     config.local_retention_bytes = config.local_retention_bytes_max();
     (config.retention_ms, config.retention_bytes) = (-1, -1);
-    config.min_compaction_lag_ms = i64::MAX;
 }
 
 /// What the segment files of a partition lack, as the write-ahead log has it.

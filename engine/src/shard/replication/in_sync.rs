@@ -411,7 +411,9 @@ impl Shard {
                 PendingAppend::Produce { deadline, .. } => *deadline,
                 // The next calls of a coordinator may have been made since the last check.
                 PendingAppend::Coordinator(_) => now.monotonic.plus_ms(commit_timeout_ms / 2),
-                PendingAppend::Controller | PendingAppend::Replication(_) => Nanos::NEVER,
+                PendingAppend::Controller
+                | PendingAppend::Replication(_)
+                | PendingAppend::Mirror(_) => Nanos::NEVER,
             };
             // Many appends may expire shortly after each other. They are checked together.
             let soon = now.monotonic.plus_ms(APPEND_TIMEOUT_CHECK_MS);

@@ -9,6 +9,7 @@ mod high_watermarks;
 pub mod in_sync;
 pub mod leadership;
 pub mod log_summaries;
+pub mod mirroring;
 pub mod record_deletions;
 pub mod repairs;
 pub mod timeline;
@@ -23,9 +24,9 @@ use millrace_formats::types::{LeaderEpoch, Nanos, NodeId, Offset, TopicPartition
 use millrace_metadata::topics::NO_LEADER;
 
 use crate::log::offset_checkpoint::LogOffsets;
-use crate::partition::AppendError;
 use crate::partition::append::Clock;
 use crate::partition::replication::{Appended, LogObstacle, ReplicaPosition, ReplicationError};
+use crate::partition::{AppendError, Partition};
 use crate::shard::call::{EpochEnd, ReadError, ReplyTo};
 use crate::shard::event::{Effect, Job, Truncation};
 use crate::shard::opening::QueuedItem;
@@ -184,6 +185,21 @@ impl Replication {
     }
 }
 
+/// How to reopen a log so that it can take the next batch.
+fn preparation(partition: &Partition<PendingAppend>, obstacle: LogObstacle) -> Truncation {
+    let (end_offset, is_restart) = match obstacle {
+        LogObstacle::OffsetGap => (partition.offsets.log_end(), false),
+        LogObstacle::Start(offset) => (offset, true),
+    };
+    Truncation {
+        first_segment: partition.first_segment(),
+        end_offset,
+        is_restart,
+        has_offset_gaps: !is_restart,
+        ..Truncation::default()
+    }
+}
+
 impl Shard {
     pub(super) fn on_await_followed(&mut self, reply: ReplyTo<AwaitFollowed>) {
         if !std::mem::replace(&mut self.replication.is_watched, true) {
@@ -330,26 +346,14 @@ impl Shard {
             let (dir, text) = (Arc::clone(&partition.dir), partition.epochs.to_text().into());
             effects.push(Effect::Run(Job::WriteEpochs { dir, text }));
         }
-        let first_segment = partition.first_segment();
         let end = partition.offsets.log_end();
         match result {
             Err(error) => return Some(Err(error)),
             Ok(Appended::Blocked(obstacle)) => {
-                let (end_offset, is_restart) = match obstacle {
-                    LogObstacle::OffsetGap => (end, false),
-                    LogObstacle::Start(offset) => (offset, true),
-                };
+                let truncation = preparation(partition, obstacle);
                 if let Fetched::Records { offset, .. } = &mut item.fetched {
-                    *offset = end_offset;
+                    *offset = truncation.end_offset;
                 }
-                let has_offset_gaps = obstacle == LogObstacle::OffsetGap;
-                let truncation = Truncation {
-                    first_segment,
-                    end_offset,
-                    is_restart,
-                    has_offset_gaps,
-                    ..Truncation::default()
-                };
                 self.reopen_truncated(now, None, id, truncation, effects);
                 let resume = move |shard: &mut Self, now, effects: &mut _| {
                     let queued = QueuedReplication { item, place };

@@ -8,10 +8,21 @@ use std::collections::BTreeMap;
 use millrace_formats::types::{Clock, Nanos, Offset, TopicPartition};
 
 use crate::shard::Shard;
-use crate::shard::call::{DeleteRecordsItem, ReadError};
+use crate::shard::call::ReadError;
 use crate::shard::event::Effect;
 use crate::shard::pending::CallItem;
 use crate::shard::query::DELETE_RECORDS;
+
+/// Deletes the records of a partition before an offset; -1 means the high watermark.
+#[derive(Debug, Clone, Copy)]
+pub struct DeleteRecordsItem {
+    /// The partition.
+    pub partition: TopicPartition,
+    /// The new log start offset.
+    pub before_offset: Offset,
+    /// How long to wait until the followers have deleted the records too.
+    pub timeout_ms: u64,
+}
 
 /// The deletions of a shard that wait for followers.
 #[derive(Debug, Default)]
@@ -51,7 +62,8 @@ impl Shard {
         let absence = self.unavailable_reason(request.partition);
         let partition = self.partition_mut(request.partition).ok_or(absence)?;
         partition.check_leader(-1)?;
-        if partition.config.cleanup_policy.compact && !partition.config.cleanup_policy.delete {
+        let policy = partition.config.cleanup_policy;
+        if (policy.compact && !policy.delete) || partition.config.is_mirrored {
             return Err(ReadError::Policy);
         }
         let high_watermark = partition.offsets.high_watermark();

@@ -2,7 +2,9 @@
 
 use millrace_formats::types::NodeId;
 
-use super::{BROKERS, CERTIFICATES, DISKS, PARTITIONS, QUORUM, quarantine, tiering, voters};
+use super::{
+    BROKERS, CERTIFICATES, DISKS, MIRRORS, PARTITIONS, QUORUM, quarantine, tiering, voters,
+};
 use crate::configs::{self, ConfigEntries, ConfigKind, config_value};
 use crate::findings::{Report, Severity};
 use crate::survey::{Responses, Survey};
@@ -11,6 +13,7 @@ use crate::survey::{Responses, Survey};
 const CONDITIONS: &str = "millrace.conditions";
 /// Every release of millrace describes this setting. Kafka does if its file has it, but calls unknown settings sensitive.
 const SHARDS: &str = "millrace.shards";
+const DESCRIBE_MIRRORS: &str = "`millrace-tools cluster-mirrors --describe` shows the causes (docs/reference/mirroring.md#failures)";
 const REPAIR: &str = "check the disks, and repair the partitions that the logs of the brokers name (docs/operate/backup.md#repair)";
 
 /// Asks each broker for all that this module, `quarantine`, `tiering` and `voters` need.
@@ -100,6 +103,21 @@ fn add(broker: NodeId, line: &str, report: &mut Report) {
             BROKERS,
             "brokers have groups that have been rebalancing for 10 minutes",
             "find them with `millrace-tools consumer-groups --list --state`; the logs of the brokers name the members that cause it",
+        ),
+        "mirror-failed" => {
+            (Severity::Error, MIRRORS, "mirrored partitions have failed", DESCRIBE_MIRRORS)
+        }
+        "mirror-lagging" => {
+            (Severity::Warning, MIRRORS, "mirrors are over 5 minutes behind", DESCRIBE_MIRRORS)
+        }
+        "mirror-problem" => {
+            (Severity::Warning, MIRRORS, "mirrors cannot follow their source", DESCRIBE_MIRRORS)
+        }
+        "mirror-missed" => (
+            Severity::Warning,
+            MIRRORS,
+            "the source of a stopped mirror has records that were not copied",
+            "move its remaining producers to this cluster, and then delete the mirror (docs/operate/mirroring.md)",
         ),
         "readiness" => return add_problem(broker, detail, report),
         // The broker is of a newer release.

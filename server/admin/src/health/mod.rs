@@ -16,6 +16,7 @@ pub const PARTITIONS: &str = "partitions";
 pub const DISKS: &str = "disks";
 pub const THROTTLES: &str = "throttles";
 pub const TIERING: &str = "tiered-storage";
+pub const MIRRORS: &str = "mirrors";
 pub const CERTIFICATES: &str = "certificates";
 pub const GROUPS: &str = "groups";
 pub const TRANSACTIONS: &str = "transactions";

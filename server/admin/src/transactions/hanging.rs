@@ -13,6 +13,7 @@ use millrace_protocol::messages::ListTransactionsRequest;
 
 use super::requests::{self, Producer};
 use crate::fan_out::find_leaders;
+use crate::mirrors;
 
 const TRANSACTION_STATE: &str = "__transaction_state";
 
@@ -33,6 +34,10 @@ pub fn find(
     let mut found = idle_transactions(cluster, partitions, broker, idle_ms)?;
     if found.is_empty() {
         return Ok(found);
+    }
+    // The coordinators of a mirrored topic are in its source. Kafka has no mirrors, and the user may not see them.
+    for mirror in mirrors::describe(cluster, &Default::default()).unwrap_or_default() {
+        found.retain(|it| mirror.topics.get(&it.partition.topic).is_none_or(|it| it.is_stopped()));
     }
     check_coordinators(cluster)?;
     let coordinated = coordinated_partitions(cluster, &found)?;

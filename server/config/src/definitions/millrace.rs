@@ -25,6 +25,8 @@ definitions! {
         "Whether the shards of a log directory commit small appends together, through the write-ahead log of the first one. That saves disk operations, but lets shards wait for each other. Both ways are equally durable. With `auto`, they share it unless they commit more than 256 MB/s or the first shard is busy. With the smallest `millrace.wal.bytes`, they rarely do.";
     "millrace.segment.recycle.ms" Long "600000" [Between(0, 86_400_000)] Medium supported
         "How long after `file.delete.delay.ms` the bytes of a deleted segment may remain on disk, so that a new segment of its partition can overwrite the file. Flushing an overwrite is faster than flushing an append. A partition keeps at most as many files as it has filled in this time. 0 turns recycling off.";
+    "millrace.mirror.files.dir" String null [Any] Low supported
+        "The absolute path of a directory with keytabs, tokens and key stores for mirrors. The settings of a mirror can name no other files. Users who may alter the cluster can have these files sent to any host.";
     "millrace.io.backend" String "auto" [OneOf(&["auto", "io_uring", "epoll"])] Medium supported
         "How shards wait for sockets and files: with `io_uring`, or with `epoll` and a bounded pool of file threads. Both are equally durable. `auto` uses io_uring where it is available, and otherwise epoll. With another value, the broker does not start if that backend is unavailable.";
     "millrace.validate.records" String "deep" [OneOfIgnoreCase(&["headers", "deep"])] Medium supported

@@ -62,6 +62,7 @@ pub mod list_partition_reassignments;
 pub mod list_transactions;
 pub mod metadata;
 pub mod millrace_console;
+pub mod millrace_mirror;
 pub mod millrace_quorum;
 pub mod offset_commit;
 pub mod offset_delete;
@@ -114,6 +115,7 @@ macro_rules! throttle_time {
     (InitializeShareGroupState) => {};
     (MillraceQuorum) => {};
     (MillraceConsole) => {};
+    (MillraceMirror) => {};
     (ReadShareGroupState) => {};
     (ReadShareGroupStateSummary) => {};
     (SaslAuthenticate) => {};
@@ -239,4 +241,5 @@ requests! {
     UnregisterController unregister_controller UnregisterControllerRequest UnregisterControllerResponse,
     MillraceQuorum millrace_quorum MillraceQuorumRequest MillraceQuorumResponse,
     MillraceConsole millrace_console MillraceConsoleRequest MillraceConsoleResponse,
+    MillraceMirror millrace_mirror MillraceMirrorRequest MillraceMirrorResponse,
 }

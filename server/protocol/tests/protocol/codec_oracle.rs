@@ -40,6 +40,7 @@ const NOT_IN_ORACLE: &[(ApiKey, i16)] = &[
     (ApiKey::UnregisterController, 0),
     (ApiKey::MillraceQuorum, 0),
     (ApiKey::MillraceConsole, 0),
+    (ApiKey::MillraceMirror, 0),
 ];
 
 fn oracle_key(api: ApiKey) -> OracleKey {

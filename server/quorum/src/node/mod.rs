@@ -32,6 +32,7 @@ use millrace_metadata::MetadataImage;
 use millrace_metadata::bootstrap::{feature_ranges, random_uuid};
 use millrace_metadata::features::KRAFT_VERSION;
 use millrace_metadata::image_builder::ImageBuilder;
+use millrace_metadata::mirrors::MIRROR_FEATURE;
 use millrace_metadata::record::RegisterController;
 
 use self::active::Active;
@@ -120,7 +121,10 @@ impl Node {
             incarnation_id: random_uuid(&mut || random.next_u128()),
             zk_migration_ready: false,
             end_points: settings.endpoints.clone(),
-            features: feature_ranges().into_iter().chain([(KRAFT_VERSION, 0, 1).into()]).collect(),
+            features: feature_ranges()
+                .into_iter()
+                .chain([(KRAFT_VERSION, 0, 1).into(), MIRROR_FEATURE.into()])
+                .collect(),
         };
         let mut first = ImageBuilder::new(&MetadataImage::default());
         let applicable = format.records.iter().try_for_each(|record| first.apply(record.clone()));

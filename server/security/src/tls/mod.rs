@@ -7,6 +7,7 @@ mod asn1;
 mod certificate;
 mod explain;
 mod formats;
+mod inline;
 mod java_options;
 mod limits;
 mod pkcs12;
@@ -31,6 +32,8 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::ServerName;
 
 pub use self::explain::explain;
+#[doc(hidden)]
+pub use self::inline::inline_stores;
 pub use self::java_options::JavaOptions;
 pub use self::principal::PrincipalRules;
 pub use self::reloading::{Expiry, Reloading, Role};

@@ -48,7 +48,7 @@ pub(super) const TRUSTED: &str = "ssl.truststore.certificates";
 pub(super) struct StoreNames {
     pub(super) location: &'static str,
     pub(super) password: &'static str,
-    kind: &'static str,
+    pub(super) kind: &'static str,
 }
 
 pub(super) const KEY_STORE: StoreNames = StoreNames {

@@ -68,16 +68,20 @@ impl TlsSettings {
         Ok(Files { keys: read(&self.keys)?, trust: read(&self.trust)? })
     }
 
-    pub(super) fn decode(&self, files: &Files) -> Result<Stores, TlsError> {
+    pub(super) fn decode_keys<T>(
+        &self,
+        files: &Files,
+        convert: fn(KeyEntry) -> Result<T, FormatError>,
+    ) -> Result<Vec<T>, TlsError> {
         let key_password = self.key_password.as_deref();
-        let identities = match &self.keys {
+        Ok(match &self.keys {
             None => Vec::new(),
             Some(Source::Text { certificates, key }) => {
                 let key = unlock([key_password], |[password]| formats::pem_key(key, password));
                 let key = key.map_err(|error| text_error(KEY, error))?;
                 let chain = formats::pem_certificates(certificates);
                 let chain = chain.map_err(|error| text_error(CHAIN, error))?;
-                vec![identity((key, chain)).map_err(|error| text_error(KEY, error))?]
+                vec![convert((key, chain)).map_err(|error| text_error(KEY, error))?]
             }
             Some(Source::File(file)) => {
                 let passwords = [file.password.as_deref(), key_password];
@@ -85,10 +89,14 @@ impl TlsSettings {
                     .and_then(|entries| {
                         non_empty(entries, "it has no private key with a certificate")
                     })
-                    .and_then(|entries| entries.into_iter().map(identity).collect())
+                    .and_then(|entries| entries.into_iter().map(convert).collect())
                     .map_err(|error| file_error(file, error))?
             }
-        };
+        })
+    }
+
+    pub(super) fn decode(&self, files: &Files) -> Result<Stores, TlsError> {
+        let identities = self.decode_keys(files, identity)?;
         let trusted = self.trust.as_ref().map(|source| match source {
             Source::Text { certificates, .. } => formats::pem_certificates(certificates)
                 .and_then(check_roots)

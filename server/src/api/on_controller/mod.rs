@@ -12,6 +12,7 @@ use std::rc::Rc;
 use millrace_formats::codec::Reader;
 
 use super::authorization::{self, Operation, Resource};
+pub(super) use super::mirrors::changes as mirrors;
 use super::tables::start_on_controller;
 use super::{ControllerContext, RequestContext, RequestError, ResponseFuture, Service};
 use crate::controller::QuorumController;

@@ -52,6 +52,7 @@ pub(crate) const RELAYED: &[ApiKey] = &[
     ApiKey::StreamsGroupDescribe,
     ApiKey::DescribeShareGroupOffsets,
     ApiKey::AlterShareGroupOffsets,
+    ApiKey::MillraceMirror,
 ];
 
 /// Those of [`RELAYED`] that change something.
@@ -96,7 +97,9 @@ impl Broker {
                 own.and_then(|it| it.endpoints.first()).map_or("", |it| it.name.as_str())
             }
         };
-        let peer = Peer::new(Some(address), listener.into(), Some(Principal { name: name.into() }));
+        let mut peer =
+            Peer::new(Some(address), listener.into(), Some(Principal { name: name.into() }));
+        peer.is_of_console = true;
         if let Some(forms) = name_forms {
             peer.name_forms.get_or_init(|| forms);
         }

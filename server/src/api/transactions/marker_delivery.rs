@@ -80,7 +80,8 @@ fn is_final(
 ) -> bool {
     let topic = &**topic;
     match error {
-        ErrorCode::None => return true,
+        // The topic has become a mirror, and the markers of its source decide.
+        ErrorCode::None | ErrorCode::PolicyViolation => return true,
         ErrorCode::InvalidProducerEpoch => {
             tracing::warn!(
                 topic,

@@ -1,6 +1,8 @@
 //! Builds the Fetch requests of a follower.
 
 use millrace_engine::shard::call::ReplicaPosition;
+use millrace_formats::codec::Str;
+use millrace_formats::types::TopicPartition;
 
 use super::ahead::Ahead;
 use super::{Fetcher, Session};
@@ -8,9 +10,7 @@ use crate::limits::{
     REPLICA_IDLE_WAIT_DIVISOR, REPLICA_RESPONSE_BYTES_MIN, REPLICA_RESPONSES_MEMORY_DIVISOR,
 };
 use crate::protocol::messages::FetchRequest;
-use crate::protocol::messages::fetch::{
-    FetchRequestForgottenTopic, FetchRequestPartition, FetchRequestReplicaState, FetchRequestTopic,
-};
+use crate::protocol::messages::fetch::{FetchRequestPartition, FetchRequestReplicaState};
 
 impl Fetcher {
     /// `replica.fetch.response.max.bytes`, as far as the memory suffices for a response from each leader to each shard.
@@ -29,15 +29,6 @@ impl Fetcher {
         let now = self.client.env().now();
         let retry_ms = partitions.retries.first().map(|(at, _)| at.ms_since(now).max(1));
         partitions.changed.extend(ahead.ids());
-        // The following request acknowledges the unflushed records, or takes their positions back.
-        let changed = std::mem::replace(&mut partitions.changed, ahead.ids().collect());
-        let mut changed = Vec::from_iter(changed);
-        if session.id == 0 {
-            // Only in a session does the leader rotate the partitions. The first ones could fill every response.
-            let first = self.client.env().random() as usize % changed.len().max(1);
-            changed.rotate_left(first);
-        }
-        let forgotten = std::mem::take(&mut partitions.forgotten);
         let settings = &self.config.replication;
         let throttled = self.throttle.active(self.client.image()).and_then(|throttle| {
             let (shards, fetched) = (self.client.shards(), partitions.by_id.keys().copied());
@@ -46,49 +37,32 @@ impl Fetcher {
                 throttle,
             ))
         });
-        let mut topics: Vec<FetchRequestTopic> = Vec::new();
-        for id in changed {
+        let partition = |id, stored: ReplicaPosition| {
             let limit = throttled.as_ref().filter(|(_, it)| it.may_hold(id, self.node_id));
             let limit = limit.map_or(i32::MAX, |(bytes, _)| *bytes);
-            let Some(fetch) = partitions.by_id.get_mut(&id) else { continue };
-            fetch.is_in_session = true;
             let ReplicaPosition { leader_epoch, offset, last_epoch, log_start_offset } =
-                ahead.get(id).unwrap_or(fetch.position);
-            let partition = FetchRequestPartition {
+                ahead.get(id).unwrap_or(stored);
+            FetchRequestPartition {
                 partition: id.partition,
                 current_leader_epoch: leader_epoch,
                 fetch_offset: offset,
-                unflushed_offsets: offset - fetch.position.offset,
+                unflushed_offsets: offset - stored.offset,
                 last_fetched_epoch: last_epoch,
                 log_start_offset,
                 partition_max_bytes: limit.min(saturate(settings.partition_bytes_max)),
                 ..FetchRequestPartition::default()
-            };
-            match topics.last_mut() {
-                Some(topic) if topic.topic_id == id.topic_id => topic.partitions.push(partition),
-                _ => topics.push(FetchRequestTopic {
-                    topic_id: id.topic_id,
-                    partitions: vec![partition],
-                    ..FetchRequestTopic::default()
-                }),
             }
-        }
-        let mut forgotten_topics: Vec<FetchRequestForgottenTopic> = Vec::new();
-        for id in forgotten.into_iter().filter(|_| session.epoch > 0) {
-            match forgotten_topics.last_mut() {
-                Some(topic) if topic.topic_id == id.topic_id => topic.partitions.push(id.partition),
-                _ => forgotten_topics.push(FetchRequestForgottenTopic {
-                    topic_id: id.topic_id,
-                    partitions: vec![id.partition],
-                    ..FetchRequestForgottenTopic::default()
-                }),
-            }
-        }
+        };
+        let by_id = |id: TopicPartition| (Str::default(), id.topic_id);
+        let request = partitions.take_changes(session, self.client.env(), by_id, partition);
+        // The following request acknowledges the unflushed records, or takes their positions back.
+        partitions.changed.extend(ahead.ids());
         let wait_ms = u64::from(settings.wait_ms_max).min(retry_ms.unwrap_or(u64::MAX));
         // The acknowledgement cannot be sent before this request has returned.
         let wait_ms = if ahead.is_empty() { wait_ms } else { 0 };
-        let may_idle =
-            topics.is_empty() && now >= self.next_interrupt.get() && !partitions.has_paused();
+        let may_idle = request.topics.is_empty()
+            && now >= self.next_interrupt.get()
+            && !partitions.has_paused();
         let idle_ms =
             if may_idle { settings.fetch_timeout_ms / REPLICA_IDLE_WAIT_DIVISOR } else { 0 };
         FetchRequest {
@@ -101,11 +75,7 @@ impl Fetcher {
             idle_wait_ms: i32::try_from(idle_ms).unwrap_or(i32::MAX),
             min_bytes: saturate(settings.bytes_min),
             max_bytes: self.response_bytes_max(),
-            session_id: session.id,
-            session_epoch: session.epoch,
-            topics,
-            forgotten_topics_data: forgotten_topics,
-            ..FetchRequest::default()
+            ..request
         }
     }
 }

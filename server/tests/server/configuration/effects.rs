@@ -87,6 +87,10 @@ const BROKER: &[(&[&str], &[Test])] = &[
         ],
     ),
     (&["millrace.segment.recycle.ms"], &[("tools/interop/checks/recycling.py", "turned_off")]),
+    (
+        &["millrace.mirror.files.dir"],
+        &[("tools/interop/checks/mirroring_security.py", "with_kerberos")],
+    ),
     (&["millrace.io.backend"], &[("tools/interop/checks/io_backends.py", "choice")]),
     (
         &["millrace.validate.records"],

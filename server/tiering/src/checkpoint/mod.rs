@@ -31,6 +31,7 @@ use millrace_metadata::controller::topic_name::{
     CONSUMER_OFFSETS, REMOTE_LOG_METADATA, SHARE_GROUP_STATE, TRANSACTION_STATE, is_internal,
 };
 use millrace_metadata::image_builder::ImageBuilder;
+use millrace_metadata::mirrors;
 use millrace_metadata::record::MetadataRecord;
 use millrace_metadata::topic_config::TopicConfig;
 use millrace_metadata::topics::TopicImage;
@@ -303,6 +304,7 @@ fn without_secrets(
         MetadataRecord::Config(it) if it.resource_type == ResourceKind::BROKER.0 => {
             !it.resource_name.is_empty() || is_sensitive(&it.name)
         }
+        MetadataRecord::Config(it) => mirrors::is_secret(it),
         other => matches!(other, MetadataRecord::DelegationToken(_)),
     };
     let mut builder = ImageBuilder::new(&MetadataImage::default());

@@ -19,6 +19,7 @@ fn commit(producer_id: i64, offset: Option<i64>) -> Bytes {
         committed_ms: 0,
         expires_ms: None,
         topic_id: Uuid::ZERO,
+        is_mirrored: false,
     });
     let record = offset_record(0, ("group", "topic", 0), value.as_ref()).unwrap();
     let options =

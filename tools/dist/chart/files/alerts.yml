@@ -224,6 +224,38 @@ groups:
           summary: "The groups of {{ $labels.instance }} use {{ $value | humanizePercentage }} of their memory"
           description: At 100%, the broker refuses new groups. Delete unused groups, or raise millrace.group.memory.bytes.
 
+      - alert: MillraceMirrorFailed
+        expr: millrace_mirror_failed_partitions > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Partitions of {{ $labels.topic }} in mirror {{ $labels.mirror }} have failed"
+          description: The source no longer continues the copy. `millrace-tools cluster-mirrors --describe` shows the cause and the remedies.
+
+      - alert: MillraceMirrorLagging
+        expr: millrace_mirror_lag_seconds >= 300
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.topic }} in mirror {{ $labels.mirror }} is {{ $value | humanizeDuration }} behind"
+          description: A failover would lose these records. Check the source, the network and mirror.throttled.rate.
+
+      - alert: MillraceMirrorIncomplete
+        expr: millrace_mirror_problems > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} cannot follow its source"
+          description: The source is unreachable, or topics, ACLs or groups are not copied. Run `millrace-tools cluster-mirrors --describe`.
+
+      - alert: MillraceMirrorMissedRecords
+        expr: millrace_mirror_missed_records > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The source of the stopped topic {{ $labels.topic }} has records that were not copied"
+          description: Move the remaining producers of the source to this cluster, and then delete the mirror.
+
       - alert: KafkaShareGroupBacklog
         # The end of the log may come from another broker. Records that retention has deleted are no backlog.
         expr: >-

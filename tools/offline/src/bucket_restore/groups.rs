@@ -91,6 +91,7 @@ impl Offsets {
                     committed_ms: now_ms,
                     expires_ms: None,
                     topic_id: it.topic_id,
+                    is_mirrored: false,
                 };
                 let record =
                     offset_record(now_ms, (&it.group, &it.topic, it.partition), Some(&value))

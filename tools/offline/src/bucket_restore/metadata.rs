@@ -10,13 +10,14 @@ use millrace_formats::types::{NodeId, TimestampMs, TopicId, TopicPartition};
 use millrace_metadata::MetadataImage;
 use millrace_metadata::bootstrap::unsupported_features;
 use millrace_metadata::broker_config::BrokerOverrides;
-use millrace_metadata::configs::ResourceKind;
+use millrace_metadata::configs::{ConfigResource, ResourceKind};
 use millrace_metadata::controller::internal_topics::remote_log_metadata;
 use millrace_metadata::controller::start_epoch::start_epoch;
 use millrace_metadata::controller::topic_name::{
     REMOTE_LOG_METADATA, TRANSACTION_STATE, is_internal,
 };
 use millrace_metadata::image_builder::ImageBuilder;
+use millrace_metadata::mirrors::{MIRROR_FEATURE, Mirror, MirroredTopic};
 use millrace_metadata::record::{self, MetadataRecord};
 use millrace_metadata::support::is_tiered;
 use millrace_metadata::topic_config::TopicConfig;
@@ -96,6 +97,7 @@ pub(super) fn derive(
         lines.extend(warning.map(|text| format!("topic {} with id {id} {text}", topic.name)));
     }
     new.keep_retention(restore.config, latest, report)?;
+    new.remove_mirrors(&old, report)?;
     new.remove(TRANSACTION_STATE)?;
     let (catalog, id) = (remote_log_metadata(&restore.settings.metadata_topic), random_uuid());
     new.create(&catalog.name, id)?;
@@ -221,6 +223,28 @@ impl Builder {
 
     fn apply(&mut self, record: impl Into<MetadataRecord>) -> io::Result<()> {
         self.image.apply(record.into()).map_err(io::Error::other)
+    }
+
+    /// A restore aborts transactions and loses local records, so no source continues its logs.
+    fn remove_mirrors(&mut self, old: &MetadataImage, report: &mut Report) -> io::Result<()> {
+        for Mirror { name, .. } in Mirror::all(&old.configs) {
+            let topics = MirroredTopic::of_mirror(&old.configs, name)
+                .map(|it| (ResourceKind::MIRRORED_TOPIC, it.name));
+            for (kind, owner) in topics.chain([(ResourceKind::MIRROR, name)]) {
+                let values = old.configs.get(&ConfigResource { kind, name: owner.into() });
+                for key in values.iter().flat_map(|it| it.keys()) {
+                    self.apply(record::Config {
+                        resource_type: kind.0,
+                        resource_name: owner.into(),
+                        name: key.into(),
+                        value: None,
+                    })?;
+                }
+            }
+            self.apply(record::FeatureLevel { name: MIRROR_FEATURE.0.into(), feature_level: 0 })?;
+            report.warnings.push(format!("mirror {name} is not restored: its topics accept writes, and their retention applies"));
+        }
+        Ok(())
     }
 
     fn remove(&mut self, name: &str) -> io::Result<()> {

@@ -8,7 +8,7 @@
 //!   replicas at the end.
 //! * [`transactions`]: transactional clients, whose history is checked at the end; [`members`]: a consumer group.
 //! * [`share`]: runs with a share group in the place of these clients; [`tiering`]: runs with tiered topics; [`recoveries`]: runs
-//!   with an operator.
+//!   with an operator; [`mirrors`]: two clusters, of which one mirrors the other.
 
 mod admin;
 mod clients;
@@ -17,6 +17,7 @@ mod failures;
 pub mod layout;
 mod machine;
 mod members;
+pub mod mirrors;
 mod network;
 pub mod quorum;
 pub mod recoveries;
@@ -384,7 +385,7 @@ impl Cluster {
     fn step(&self, end: Nanos) {
         let (now, site) = (self.now(), self.site.borrow());
         let machines = site.iter().flat_map(|it| it.all_machines()).filter_map(Machine::next_event);
-        let failures = self.failures.borrow().as_ref().and_then(Failures::next_event);
+        let failures = site.iter().filter_map(|it| it.failures.borrow().as_ref()?.next_event());
         let events = machines.chain(failures).chain(self.wire.next_arrival());
         let next = events.min().unwrap_or(end).min(now.plus_ms(5)).min(end);
         let now = next.max(Nanos(now.0 + STEP_NS));
@@ -396,10 +397,11 @@ impl Cluster {
                 cluster.supervise(machine);
             }
         }
-        let failures = self.failures.take();
-        if let Some(mut failures) = failures {
-            failures.run_until(now, self);
-            self.failures.replace(Some(failures));
+        for cluster in site.iter() {
+            if let Some(mut failures) = cluster.failures.take() {
+                failures.run_until(now, cluster);
+                cluster.failures.replace(Some(failures));
+            }
         }
     }
 

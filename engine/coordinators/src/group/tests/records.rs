@@ -53,6 +53,7 @@ fn offset(version: usize) -> StoredOffset {
         committed_ms: 1_700_000_000_000,
         expires_ms: (version == 1).then_some(1_700_000_009_999),
         topic_id: if version == 4 { Uuid((1 << 64) | 2) } else { Uuid::ZERO },
+        is_mirrored: false,
     }
 }
 

@@ -44,6 +44,7 @@ fn batch(entry: Entry) -> Bytes {
         committed_ms: WALL_MS,
         expires_ms: None,
         topic_id: TOPIC_ID,
+        is_mirrored: false,
     });
     let record = offset_record(WALL_MS, ("g", "orders", 0), value.as_ref()).unwrap();
     let transactional = producer_id >= 0;

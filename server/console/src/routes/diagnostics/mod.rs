@@ -1,6 +1,7 @@
 //! What only brokers know about their clients. `docs/reference/console-api/diagnostics.md` says who may see which row.
 
 mod clients;
+mod mirrors;
 mod refusals;
 mod transactions;
 
@@ -19,6 +20,7 @@ pub(super) const ROUTES: &[Route] = &[
     Route::get("diagnostics/denials", refusals::denials),
     Route::get("diagnostics/throttles", refusals::throttles),
     Route::get("diagnostics/transactions", transactions::list),
+    Route::get("diagnostics/mirrors", mirrors::list),
 ];
 
 const CLIENT_COLUMNS: &[Column<Client>] = &[

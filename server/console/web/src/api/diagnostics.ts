@@ -83,3 +83,16 @@ export interface Transaction {
   check_command: string | null;
   abort_command: string;
 }
+
+/** GET diagnostics/mirrors */
+export interface MirroredPartition {
+  mirror: string;
+  topic: string;
+  partition: number;
+  state: string;
+  source_offset: number | null;
+  destination_offset: number | null;
+  lag: number | null;
+  lag_ms: number | null;
+  problem: string | null;
+}

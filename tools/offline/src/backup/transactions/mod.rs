@@ -20,6 +20,7 @@ use millrace_base::inject_fault;
 use millrace_formats::types::{Offset, ProducerId, TimestampMs};
 use millrace_metadata::MetadataImage;
 use millrace_metadata::controller::topic_name::TRANSACTION_STATE;
+use millrace_metadata::mirrors::is_read_only;
 
 use self::coordinators::{Coordinators, TransactionalId};
 use self::edits::Edits;
@@ -28,6 +29,9 @@ use self::tails::Tails;
 use super::manifest::{Checksum, FileName, partition_dirs};
 use super::output::Output;
 use crate::quantity::quantity;
+
+/// A broker assigns fewer producer ids during a backup. Those that a mirror has copied are far higher.
+const NEW_PRODUCERS_MAX: ProducerId = 1 << 31;
 
 /// What a backup knows if it has copied `__transaction_state` before the other partitions.
 pub(super) struct Cut {
@@ -75,7 +79,12 @@ pub(super) fn examine(
     }
     let mut repairs = Repairs::default();
     let is_plain = |dir: &FileName| cut.is_some_and(|cut| !cut.transactional.contains(dir));
-    let (mut tails, corrupt) = Tails::read(&mut logs, is_plain)?;
+    let is_mirrored = |topic: &str| image.is_some_and(|it| is_read_only(&it.configs, topic));
+    let (mut tails, corrupt) = Tails::read(&mut logs, is_plain, is_mirrored)?;
+    if let Some(image) = image {
+        let first_copied = image.next_producer_id.saturating_add(NEW_PRODUCERS_MAX);
+        tails.accept_unknown(|id| id < first_copied, TimestampMs::MAX);
+    }
     let time_ms = cut.map(|cut| cut.time_ms);
     let coordinators = Coordinators::replay(&mut logs, &mut tails, time_ms)?;
     repairs.logs = logs;

@@ -72,12 +72,13 @@ impl Tails {
     pub fn read(
         logs: &mut Logs,
         is_plain: impl Fn(&FileName) -> bool,
+        is_mirrored: impl Fn(&str) -> bool,
     ) -> io::Result<(Self, BTreeSet<usize>)> {
         let (mut tails, mut corrupt) = (Self::default(), BTreeSet::new());
         for (index, log) in logs.all.iter_mut().enumerate() {
             let Some(&last) = log.bases().last() else { continue };
             let snapshot = log.snapshot(last)?.unwrap_or_default();
-            if is_plain(&log.dir) && !has_transactions(&snapshot) {
+            if is_mirrored(&log.name.0) || (is_plain(&log.dir) && !has_transactions(&snapshot)) {
                 continue;
             }
             // The marker before an open transaction tells which decisions are not about that transaction.

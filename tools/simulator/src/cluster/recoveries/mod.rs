@@ -7,10 +7,10 @@
 mod audit;
 mod copies;
 mod files;
-mod ledger;
+pub(super) mod ledger;
 mod quorums;
 mod tools;
-mod writers;
+pub(super) mod writers;
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -239,18 +239,23 @@ impl Operator {
         let (other, number) = (self.cluster(), self.next_number());
         layout.hosts.insert(CLIENTS, CLIENTS + number);
         let seed = self.seed + SAME_DISKS_INTERVAL * u64::from(number.unsigned_abs());
-        let (context, wire) = (Rc::clone(&other.context), Rc::clone(&other.wire));
-        let cluster = Cluster::new(seed, context, layout, wire, Rc::clone(&other.site));
-        // Its clocks catch up.
-        cluster.wait(1);
-        let wall_ms = other.outside.wall_ms();
-        cluster.all_machines().for_each(|it| it.sim.adjust_wall_clock(wall_ms - it.wall_ms()));
-        cluster
+        other.add_neighbour(seed, layout)
     }
 }
 
 impl Cluster {
-    fn say(&self, what: std::fmt::Arguments<'_>) {
+    /// Adds a cluster with empty disks to the network.
+    pub(super) fn add_neighbour(&self, seed: u64, layout: Layout) -> Rc<Self> {
+        let (context, wire) = (Rc::clone(&self.context), Rc::clone(&self.wire));
+        let cluster = Self::new(seed, context, layout, wire, Rc::clone(&self.site));
+        // Its clocks catch up.
+        cluster.wait(1);
+        let wall_ms = self.outside.wall_ms();
+        cluster.all_machines().for_each(|it| it.sim.adjust_wall_clock(wall_ms - it.wall_ms()));
+        cluster
+    }
+
+    pub(super) fn say(&self, what: std::fmt::Arguments<'_>) {
         self.context.trace(|| format!("{:?}: OPERATOR: {what}", self.now()));
     }
 
@@ -267,7 +272,7 @@ impl Cluster {
     }
 
     /// Fails the run unless `what` becomes true.
-    fn expect(&self, what: &str, is_true: impl Fn() -> bool) -> Option<()> {
+    pub(super) fn expect(&self, what: &str, is_true: impl Fn() -> bool) -> Option<()> {
         if !self.poll(is_true) && self.context.failure().is_none() {
             let state = self.describe_lagging_replica();
             self.context.fail(format!("the operator waits in vain until {what}: {state}"));
@@ -296,20 +301,25 @@ impl Cluster {
         self.expect("a node stops", || !machine.is_running())
     }
 
-    fn switch_off(&self) {
+    pub(super) fn switch_off(&self) {
         self.machines.iter().for_each(|machine| machine.crash(Crash::PowerCut));
     }
 
-    fn first_partition(&self, topic: &str) -> Option<TopicPartition> {
+    pub(super) fn first_partition(&self, topic: &str) -> Option<TopicPartition> {
         self.partitions_of(topic).first().copied()
     }
 
-    fn leader_of(&self, topic: &str) -> Option<&Machine> {
+    pub(super) fn leader_of(&self, topic: &str) -> Option<&Machine> {
         self.machine(self.history.partition(self.first_partition(topic)?)?.leader)
     }
 
     /// Creates a topic with one partition and one replica, and waits until its broker knows it.
-    fn create_on(&self, broker: NodeId, topic: &str, configs: &[(&str, &str)]) -> Option<()> {
+    pub(super) fn create_on(
+        &self,
+        broker: NodeId,
+        topic: &str,
+        configs: &[(&str, &str)],
+    ) -> Option<()> {
         let mut request = self.clients.create_request(topic, 1, configs);
         request.topics[0].assignments[0].broker_ids = vec![broker];
         let id =
@@ -327,7 +337,7 @@ impl Cluster {
     }
 
     /// The log of the only transaction coordinator. A restore from the bucket does not bring it back.
-    fn transaction_log(&self) -> Option<TopicPartition> {
+    pub(super) fn transaction_log(&self) -> Option<TopicPartition> {
         if self.first_partition(TRANSACTION_STATE).is_none() {
             self.create_topic(TRANSACTION_STATE, 1, &[("cleanup.policy", "compact")]);
             self.expect("a topic exists", || self.first_partition(TRANSACTION_STATE).is_some())?;

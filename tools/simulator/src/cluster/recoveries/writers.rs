@@ -17,18 +17,29 @@ const PAUSE_MS_MAX: u64 = 150;
 const VALUE_WORDS: usize = SEGMENT_BYTES / 4 / size_of::<u64>();
 const TRANSACTION_BATCHES: i32 = 5;
 
-struct Writer {
+pub struct Writer {
     clients: Rc<Clients>,
     ledger: Rc<Ledger>,
     topic: String,
     partition: i32,
     route: Route,
-    transactional_id: Option<Str>,
+    pub transactional_id: Option<Str>,
 }
 
 impl Writer {
+    pub fn new(clients: &Rc<Clients>, ledger: &Rc<Ledger>, topic: &str, partition: i32) -> Self {
+        Self {
+            clients: Rc::clone(clients),
+            ledger: Rc::clone(ledger),
+            topic: topic.to_owned(),
+            partition,
+            route: Route::default(),
+            transactional_id: None,
+        }
+    }
+
     /// Returns the offset of a new batch, or `None` if the cluster is given up.
-    async fn send(&mut self, options: BatchOptions) -> Option<Offset> {
+    pub async fn send(&mut self, options: BatchOptions) -> Option<Offset> {
         let (clients, mut builder) = (&self.clients, BatchBuilder::new(options));
         let words = (0..VALUE_WORDS).map(|_| clients.context.rng.below(u64::MAX));
         let value: Vec<u8> = words.flat_map(u64::to_be_bytes).collect();
@@ -65,7 +76,7 @@ impl Writer {
         None
     }
 
-    async fn ask_coordinator<R: Request>(
+    pub async fn ask_coordinator<R: Request>(
         &self,
         log: TopicPartition,
         request: &R,
@@ -112,14 +123,7 @@ impl Writer {
 
 impl Operator {
     fn writer(&self, topic: &str, partition: i32) -> Writer {
-        Writer {
-            clients: Rc::clone(&self.cluster().clients),
-            ledger: Rc::clone(&self.ledger),
-            topic: topic.to_owned(),
-            partition,
-            route: Route::default(),
-            transactional_id: None,
-        }
+        Writer::new(&self.cluster().clients, &self.ledger, topic, partition)
     }
 
     /// They work until the cluster is given up.

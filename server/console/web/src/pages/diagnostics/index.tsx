@@ -1,6 +1,7 @@
 // Why requests fail, wait or are slow.
 
 import { Page, Tabs } from "../../ui";
+import { Mirrors } from "./mirrors";
 import { Denials, Throttles } from "./refusals";
 import { SlowRequests } from "./slow";
 import { Transactions } from "./transactions";
@@ -10,6 +11,7 @@ const TABS = [
   { id: "denials", label: "Denials", render: () => <Denials /> },
   { id: "throttles", label: "Throttles", render: () => <Throttles /> },
   { id: "transactions", label: "Open transactions", render: () => <Transactions /> },
+  { id: "mirrors", label: "Mirrors", render: () => <Mirrors /> },
 ];
 
 export function DiagnosticsPage() {

@@ -1,0 +1,136 @@
+//! Creates, changes and deletes mirrors. The broker that asks has checked the source.
+
+mod records;
+mod states;
+mod topics;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use millrace_formats::types::TimestampMs;
+
+use self::records::{Done, Entry, refuse};
+use super::acls::{self, CreateAcls};
+use super::error::ControllerError;
+use super::mirror_change::ChangeMirror;
+use super::write_batch::WriteBatch;
+use super::{CALL_RECORDS_MAX, Controller, Random, STRING_BYTES_MAX, topic_name};
+use crate::mirrors::{
+    MIRROR_FEATURE, Mirror, MirrorState, MirroredTopic, SETTING_PREFIX, SOURCE_ID, STATE, hash,
+};
+use crate::record::{FeatureLevel, RemoveAccessControlEntry};
+
+/// Each mirror has connections on every shard.
+const MIRRORS_MAX: usize = 32;
+
+impl Controller {
+    pub(super) fn change_mirror(
+        &self,
+        batch: &mut WriteBatch,
+        change: &ChangeMirror,
+        now_ms: TimestampMs,
+        random: Random<'_>,
+    ) -> Done {
+        let result = match (change.action, Mirror::named(&self.image.configs, &change.mirror)) {
+            (ChangeMirror::CREATE, None) => self.create_mirror(batch, change),
+            (_, None) => {
+                Err(ControllerError::ResourceNotFound("The mirror does not exist.".to_owned()))
+            }
+            (ChangeMirror::CREATE | ChangeMirror::ALTER, Some(mirror)) => {
+                alter(batch, mirror, change)
+            }
+            (ChangeMirror::DELETE, _) => delete(batch, &change.mirror),
+            (ChangeMirror::START | ChangeMirror::FOLLOW, Some(mirror)) => {
+                self.follow_topics(batch, mirror, change, now_ms, random)
+            }
+            (ChangeMirror::COPY_ACLS, _) => copy_acls(batch, change, random),
+            (ChangeMirror::PAUSE..=ChangeMirror::COPY_AGAIN, _) => states::change(batch, change),
+            (ChangeMirror::REPORT_FAILURE..=ChangeMirror::REPORT_END, _) => {
+                states::accept_reports(batch, change, now_ms)
+            }
+            _ => refuse("The controller does not know this change of a mirror."),
+        };
+        result.inspect_err(|_| *batch = WriteBatch::new(&self.image, self.next_offset))
+    }
+
+    fn create_mirror(&self, batch: &mut WriteBatch, change: &ChangeMirror) -> Done {
+        if topic_name::check(&change.mirror).is_err() {
+            return refuse("The name of a mirror has up to 249 letters, digits, '.', '_' and '-'.");
+        }
+        if Mirror::all(&self.image.configs).count() >= MIRRORS_MAX {
+            return refuse(format!("A cluster can have {MIRRORS_MAX} mirrors."));
+        }
+        let (feature, _, feature_level) = MIRROR_FEATURE;
+        if let Err(reason) = self.check_other_nodes(&self.image, feature, feature_level) {
+            return refuse(format!("Mirroring needs millrace 0.5 or later on all nodes. {reason}"));
+        }
+        batch.push(vec![FeatureLevel { name: feature.into(), feature_level }.into()])?;
+        let entry = Entry::of_mirror(&change.mirror);
+        entry.set(batch, SOURCE_ID, Some(&change.source_id));
+        entry.set(batch, STATE, Some(MirrorState::Mirroring.name()));
+        store_settings(batch, change)
+    }
+}
+
+fn alter(batch: &mut WriteBatch, mirror: Mirror<'_>, change: &ChangeMirror) -> Done {
+    store_settings(batch, change)?;
+    let after = Mirror::named(&batch.image().configs, mirror.name);
+    if change.action == ChangeMirror::CREATE && after.is_some_and(|it| it.values != mirror.values) {
+        return refuse("The mirror exists with other settings. Change them with --alter.");
+    }
+    if change.source_id != mirror.source_id() {
+        let (found, expected) = (&change.source_id, mirror.source_id());
+        return refuse(format!(
+            "The settings lead to cluster {found}, but the mirror copies {expected}."
+        ));
+    }
+    Ok(())
+}
+
+fn store_settings(batch: &mut WriteBatch, change: &ChangeMirror) -> Done {
+    let entry = Entry::of_mirror(&change.mirror);
+    entry.clear(batch, SETTING_PREFIX);
+    for setting in &change.settings {
+        let (name, value) = (&setting.name, setting.value.as_deref());
+        if value.is_some_and(|text| text.len() > STRING_BYTES_MAX) {
+            return refuse(format!("{name} is longer than {STRING_BYTES_MAX} bytes."));
+        }
+        entry.set(batch, &format!("{SETTING_PREFIX}{name}"), value);
+    }
+    Ok(())
+}
+
+fn delete(batch: &mut WriteBatch, mirror: &str) -> Done {
+    let configs = Arc::clone(&batch.image().configs);
+    for topic in MirroredTopic::of_mirror(&configs, mirror) {
+        let name = topic.name;
+        if topic.state() != MirrorState::Stopped && batch.image().topics.id_of(name).is_some() {
+            return refuse(format!("Topic {name} is still mirrored. Run --stop first."));
+        }
+        Entry::of_topic(name).clear(batch, "");
+    }
+    Entry::of_mirror(mirror).clear(batch, "");
+    if Mirror::all(&configs).count() == 1 {
+        let record = FeatureLevel { name: MIRROR_FEATURE.0.into(), feature_level: 0 };
+        batch.push_unbounded(vec![record.into()]);
+    }
+    Ok(())
+}
+
+/// The lower half of their ids tells the entries of a mirror from all others, which it never removes.
+fn copy_acls(batch: &mut WriteBatch, change: &ChangeMirror, random: Random<'_>) -> Done {
+    // The two highest bits are those of every UUID.
+    let tag = hash(&change.mirror) >> 2 | 1 << 63;
+    let access = Arc::clone(&batch.image().access);
+    let existing: BTreeSet<_> = access.acls.values().map(|entry| acls::content(entry)).collect();
+    let missing = change.acls.iter().filter(|entry| !existing.contains(&acls::content(entry)));
+    // The next call adds the rest.
+    let new = CreateAcls(missing.take(CALL_RECORDS_MAX).cloned().collect());
+    let created = acls::create(batch, &new, &mut || random() << 64 | u128::from(tag));
+    created.into_iter().collect::<Done>()?;
+    let wanted: BTreeSet<_> = change.acls.iter().map(acls::content).collect();
+    let copied = access.acls.values().filter(|entry| entry.id.0 as u64 == tag);
+    let revoked = copied.filter(|entry| !wanted.contains(&acls::content(entry)));
+    batch.push_unbounded(revoked.map(|it| RemoveAccessControlEntry { id: it.id }.into()).collect());
+    Ok(())
+}

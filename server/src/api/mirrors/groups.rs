@@ -1,0 +1,238 @@
+//! Copies the offsets of the groups that this broker coordinates.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use millrace_coordinators::group::call::{
+    CopyOffsetsCall, OffsetCommitPartition, OffsetCommitTopic,
+};
+use millrace_coordinators::group::share::call::{ShareAlterOffsetsCall, StartOffsets};
+use millrace_coordinators::share::state::ShareKey;
+use millrace_engine::shard::call::Isolation;
+use millrace_formats::types::{Offset, TopicPartition};
+use millrace_io::join_all::join_all;
+use millrace_metadata::controller::topic_name::{CONSUMER_OFFSETS, SHARE_GROUP_STATE};
+use millrace_metadata::mirrors::{MirrorState, MirroredTopic};
+
+use super::changes::{invalid, message};
+use super::state::{GroupReports, Runner};
+use crate::api::api_error::ApiError;
+use crate::api::epoch_groups::SHARE;
+use crate::api::share::{log_ends, state_changes, state_store};
+use crate::api::{Broker, auto_create, update_features};
+use crate::cluster::connection::HostPort;
+use crate::fanout;
+use crate::mirror::groups::{self, SourceGroup};
+use crate::mirror::source::{Source, SourceView};
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::millrace_mirror::MirrorGroupReport;
+
+const GROUPS_AT_ONCE: usize = 64;
+
+/// One pass over the groups of the source.
+struct Pass<'a> {
+    broker: &'a Rc<Broker>,
+    runner: &'a Runner,
+    view: &'a SourceView,
+    /// The local high watermarks. A group that began beyond one would skip the records that are written after a failover.
+    ends: RefCell<BTreeMap<TopicPartition, Result<Offset, ErrorCode>>>,
+    reports: RefCell<GroupReports>,
+}
+
+/// Returns the problems.
+pub(super) async fn copy(
+    broker: &Rc<Broker>,
+    runner: &Runner,
+    source: &Source,
+    view: &SourceView,
+) -> Vec<String> {
+    if MirroredTopic::of_mirror(&broker.image().configs, &runner.name)
+        .all(|it| it.state() != MirrorState::Mirroring)
+    {
+        return Vec::new();
+    }
+    let pass = Pass { broker, runner, view, ends: RefCell::default(), reports: RefCell::default() };
+    let results =
+        join_all(view.brokers.values().map(|address| pass.copy_from(source, address))).await;
+    runner.groups.replace(pass.reports.take());
+    results.into_iter().filter_map(Result::err).collect()
+}
+
+async fn create_if_missing(broker: &Broker, topic: &str) -> Result<(), String> {
+    if broker.image().topics.id_of(topic).is_some() {
+        return Ok(());
+    }
+    auto_create::create_for_broker(broker, auto_create::new_topic(broker, topic)).await
+}
+
+impl Pass<'_> {
+    /// Returns the first problem, after it has tried all groups of one coordinator.
+    async fn copy_from(&self, source: &Source, address: &HostPort) -> Result<(), String> {
+        let coordinator = source.connection(address).await?;
+        let mut listed = groups::list(source, &coordinator).await?;
+        if !listed.is_empty() {
+            create_if_missing(self.broker, CONSUMER_OFFSETS).await?;
+        }
+        listed.retain(|group| !self.is_coordinated_elsewhere(&group.name));
+        let (image, has_queues) = (self.broker.image(), listed.iter().any(|group| group.is_share));
+        let topics = MirroredTopic::of_mirror(&image.configs, &self.runner.name)
+            .take_while(|_| has_queues)
+            .filter_map(|it| image.topics.by_name(it.name));
+        let ids = topics.flat_map(|topic| {
+            topic
+                .partitions
+                .iter()
+                .map(|it| TopicPartition { topic_id: topic.id, partition: it.index })
+        });
+        let stable = self.ends_of(ids.collect(), Isolation::Committed).await;
+        let copied = |topic: &str, partition| {
+            stable.get(&TopicPartition { topic_id: image.topics.id_of(topic)?, partition })?.ok()
+        };
+        let mut result = Ok(());
+        for chunk in listed.chunks(GROUPS_AT_ONCE) {
+            let replies = join_all(
+                chunk.iter().map(|group| groups::offsets(source, &coordinator, group, &copied)),
+            )
+            .await;
+            let mut copies = Vec::new();
+            for (group, reply) in chunk.iter().zip(replies) {
+                match reply {
+                    Ok(topics) => {
+                        copies.extend(topics.into_iter().filter_map(|(topic, offsets)| {
+                            Some((group, self.mirrored(&topic, offsets)?))
+                        }))
+                    }
+                    Err(error) => result = result.and(Err(error)),
+                }
+            }
+            self.find_ends(copies.iter().map(|(_, topic)| topic)).await;
+            let of_groups =
+                copies.chunk_by(|a, b| a.0.name == b.0.name).map(|topics| self.copy_group(topics));
+            result = join_all(of_groups).await.into_iter().fold(result, Result::and);
+        }
+        result
+    }
+
+    /// Without a coordinator, each broker tries, and reports the failure.
+    fn is_coordinated_elsewhere(&self, group: &str) -> bool {
+        let (image, log) =
+            (self.broker.image(), fanout::group_partition(&self.broker.client, group));
+        let leader = log.and_then(|log| image.topics.partition(log)).map(|it| it.leader);
+        leader.is_some_and(|leader| leader >= 0 && leader != self.broker.node_id())
+    }
+
+    /// The offsets of the partitions in which the source continues the copy.
+    fn mirrored(
+        &self,
+        name: &str,
+        mut partitions: Vec<OffsetCommitPartition>,
+    ) -> Option<OffsetCommitTopic> {
+        let image = self.broker.image();
+        let (topic, link) =
+            (image.topics.by_name(name)?, MirroredTopic::named(&image.configs, name)?);
+        partitions.retain(|it| {
+            it.offset >= 0
+                && topic.partition(it.partition).is_some()
+                && link.is_copying(it.partition)
+        });
+        let is_intact = link.mirror() == self.runner.name
+            && self.view.break_of(name, link.source_id()).is_none();
+        (is_intact && !partitions.is_empty()).then(|| OffsetCommitTopic {
+            name: name.to_owned(),
+            topic_id: topic.id,
+            partitions,
+        })
+    }
+
+    async fn find_ends(&self, topics: impl Iterator<Item = &OffsetCommitTopic>) {
+        let ids = topics.flat_map(|topic| topic.partitions.iter().map(|it| id_of(topic, it)));
+        let missing = BTreeSet::from_iter(ids.filter(|id| !self.ends.borrow().contains_key(id)));
+        let found = self.ends_of(Vec::from_iter(missing), Isolation::Uncommitted).await;
+        self.ends.borrow_mut().extend(found);
+    }
+
+    async fn ends_of(
+        &self,
+        ids: Vec<TopicPartition>,
+        isolation: Isolation,
+    ) -> BTreeMap<TopicPartition, Result<Offset, ErrorCode>> {
+        let deadline = self.broker.client.env().now().plus_ms(log_ends::WAIT_MS + ids.len() as u64);
+        log_ends::find(self.broker, ids, isolation, deadline).await
+    }
+
+    async fn copy_group(&self, topics: &[(&SourceGroup, OffsetCommitTopic)]) -> Result<(), String> {
+        let mut result = Ok(());
+        for (group, topic) in topics {
+            let stored = self.store(group, topic).await;
+            self.reports.borrow_mut().entry(topic.name.clone()).or_default().push(
+                MirrorGroupReport {
+                    name: (&group.name).into(),
+                    offset_sum: topic
+                        .partitions
+                        .iter()
+                        .fold(0, |sum, it| it.offset.wrapping_add(sum)),
+                    is_active: group.has_members,
+                    is_local: stored == Ok(false),
+                },
+            );
+            let explain = |error| {
+                format!("cannot store the offsets of group {:.200}: {}", group.name, message(error))
+            };
+            result = result.and(stored.map(drop).map_err(explain));
+        }
+        result
+    }
+
+    /// Returns false if the group keeps offsets of its own.
+    async fn store(
+        &self,
+        group: &SourceGroup,
+        theirs: &OffsetCommitTopic,
+    ) -> Result<bool, ApiError> {
+        // If the topic has been stopped meanwhile, its ends may include local records.
+        let Some(mut topic) = self.mirrored(&theirs.name, theirs.partitions.clone()) else {
+            return Ok(true);
+        };
+        for partition in &mut topic.partitions {
+            partition.offset = partition.offset.min(self.ends.borrow()[&id_of(theirs, partition)]?);
+        }
+        if group.is_share {
+            return Box::pin(advance_share_group(self.broker, &group.name, &topic)).await;
+        }
+        let since_ms = MirroredTopic::named(&self.broker.image().configs, &topic.name)
+            .map_or(0, MirroredTopic::since_ms);
+        let call = CopyOffsetsCall { group_id: group.name.clone(), topic, since_ms };
+        Ok(fanout::try_call_group(&self.broker.client, &group.name, call).await?)
+    }
+}
+
+const fn id_of(topic: &OffsetCommitTopic, partition: &OffsetCommitPartition) -> TopicPartition {
+    TopicPartition { topic_id: topic.topic_id, partition: partition.partition }
+}
+
+/// The state of a share group does not say who has set it, so its start offsets only move forward.
+async fn advance_share_group(
+    broker: &Rc<Broker>,
+    group: &str,
+    topic: &OffsetCommitTopic,
+) -> Result<bool, ApiError> {
+    SHARE.check_enabled(broker)?;
+    update_features::store_if_implied(broker, SHARE.feature).await;
+    create_if_missing(broker, SHARE_GROUP_STATE).await.map_err(invalid)?;
+    let mut start_offsets = StartOffsets::new();
+    for partition in &topic.partitions {
+        let key = ShareKey { group: group.into(), partition: id_of(topic, partition) };
+        let stored = state_store::summary(broker, &key).await?.start_offset;
+        start_offsets
+            .extend((stored < partition.offset).then_some((key.partition, partition.offset)));
+    }
+    if !start_offsets.is_empty() {
+        let call = ShareAlterOffsetsCall { group_id: group.to_owned(), start_offsets };
+        match state_changes::request(broker, group, call).await {
+            Err(error) if error.code == ErrorCode::NonEmptyGroup.code() => return Ok(false),
+            changed => changed?.initialized.into_values().collect::<Result<(), _>>()?,
+        }
+    }
+    Ok(true)
+}

@@ -1,0 +1,175 @@
+//! MillraceMirror, version 0, on a broker.
+
+use std::rc::Rc;
+
+use millrace_formats::codec::Str;
+use millrace_io::event::race;
+use millrace_metadata::controller::mirror_change::{ChangeMirror, ChangedTopic};
+use millrace_metadata::mirrors::{Mark, Mirror, MirroredTopic};
+
+use super::changes::{failure, invalid, submit};
+use super::report;
+use super::start::{self, Prepared};
+use super::state::sleep;
+use crate::api::api_error::ApiError;
+use crate::api::authorization::{Operation, Resource};
+use crate::api::share::concurrent::detached;
+use crate::api::{Broker, RequestContext, tell_shard};
+use crate::limits::{METADATA_CHECK_INTERVAL_MS, METADATA_WAIT_MS};
+use crate::mirror::settings::name_pattern;
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::{
+    MillraceMirrorRequest as Request, MillraceMirrorResponse as Response,
+};
+
+/// Less than the command waits.
+const SOURCE_TIMEOUT_MS: u64 = 25_000;
+/// The names of the actions, for the log.
+const ACTIONS: [&str; 11] = [
+    "describe", "survey", "create", "alter", "delete", "start", "reverse", "pause", "resume",
+    "stop", "recover",
+];
+
+pub(in crate::api) async fn handle(
+    broker: &Rc<Broker>,
+    context: &RequestContext,
+    request: Request,
+) -> Response {
+    let operation =
+        if request.action == Request::DESCRIBE { Operation::Describe } else { Operation::Alter };
+    let result = match (broker.authorize(context, operation, Resource::Cluster), request.action) {
+        (Err(error), _) => Err(error.into()),
+        // ClusterAction is enough to relay this request in the name of any user.
+        _ if context.peer.is_of_console && request.action != Request::DESCRIBE => {
+            Err(ErrorCode::ClusterAuthorizationFailed.into())
+        }
+        (_, Request::DESCRIBE | Request::SURVEY) => describe(broker, &request).await,
+        _ => Box::pin(change(broker, context, &request)).await,
+    };
+    result.unwrap_or_else(failure)
+}
+
+fn survey_soon(broker: &Rc<Broker>, mirror: Str) {
+    tell_shard(broker, 0, move |broker| {
+        broker.mirrors.runner(&mirror).iter().for_each(|it| it.survey.raise())
+    });
+}
+
+async fn describe(broker: &Rc<Broker>, request: &Request) -> Result<Response, ApiError> {
+    if request.action == Request::SURVEY {
+        survey_soon(broker, request.mirror.clone());
+    }
+    let mut mirrors = report::describe(broker, &request.mirror).await;
+    if let Some(pattern) = &request.pattern {
+        let pattern = name_pattern(pattern).map_err(invalid)?;
+        let is_selected = |topic: &str| pattern.matches(topic) != Ok(false);
+        for mirror in &mut mirrors {
+            mirror.topics.retain(|it| is_selected(&it.name));
+            mirror.problems.retain(|it| topic_of_problem(it).is_none_or(is_selected));
+        }
+    }
+    Ok(Response { mirrors, ..Response::default() })
+}
+
+/// Brokers and controllers begin the problem of a single topic with "cannot mirror topic NAME:".
+fn topic_of_problem(problem: &str) -> Option<&str> {
+    Some(problem.split_once(':')?.0.split_once(" mirror topic ")?.1)
+}
+
+async fn change(
+    broker: &Rc<Broker>,
+    context: &RequestContext,
+    request: &Request,
+) -> Result<Response, ApiError> {
+    let env = broker.client.env();
+    // The previous command may have gone to a broker with newer metadata.
+    let deadline = env.now().plus_ms(METADATA_WAIT_MS);
+    while request.action != Request::CREATE
+        && Mirror::named(&broker.image().configs, &request.mirror).is_none()
+    {
+        if env.now() >= deadline || broker.metadata_owner.is_single_node() {
+            return Err(ApiError::with_message(
+                ErrorCode::ResourceNotFound,
+                "The mirror does not exist.",
+            ));
+        }
+        sleep(env, METADATA_CHECK_INTERVAL_MS).await;
+    }
+    let timeout = async {
+        sleep(env, SOURCE_TIMEOUT_MS).await;
+        Err(format!("the source has not answered within {SOURCE_TIMEOUT_MS} ms"))
+    };
+    let Prepared { changes, topics, warnings } =
+        race(prepare(broker, request), timeout).await.map_err(invalid)?;
+    detached(env, submit_all(Rc::clone(broker), changes)).await?;
+    let action = ACTIONS.get(usize::from(request.action.unsigned_abs()));
+    tracing::info!(mirror = %request.mirror, action, topics = topics.len(), requested_by = %context, "mirror changed");
+    survey_soon(broker, request.mirror.clone());
+    Ok(Response { topics, warnings, ..Response::default() })
+}
+
+/// Changes nothing unless the controller accepts each part.
+async fn submit_all(broker: Rc<Broker>, changes: Vec<ChangeMirror>) -> Result<(), ApiError> {
+    for change in changes.iter().skip(1) {
+        submit(&broker, ChangeMirror { validate_only: true, ..change.clone() }).await?;
+    }
+    for change in changes {
+        submit(&broker, change).await?;
+    }
+    Ok(())
+}
+
+async fn prepare(broker: &Broker, request: &Request) -> Result<Prepared, String> {
+    let image = broker.image();
+    let action = match (request.action, Mirror::named(&image.configs, &request.mirror)) {
+        (Request::CREATE, _) => {
+            return start::configure(broker, ChangeMirror::CREATE, request).await;
+        }
+        (Request::ALTER, _) => return start::configure(broker, ChangeMirror::ALTER, request).await,
+        (Request::START | Request::REVERSE, Some(mirror)) => {
+            return start::add_topics(broker, mirror, request).await;
+        }
+        (Request::DELETE, _) => ChangeMirror::DELETE,
+        (Request::PAUSE, _) => ChangeMirror::PAUSE,
+        (Request::RESUME, _) => ChangeMirror::RESUME,
+        (Request::STOP, _) => ChangeMirror::STOP,
+        (Request::RECOVER, _) if request.accepts_loss => ChangeMirror::COPY_AGAIN,
+        (Request::RECOVER, _) => ChangeMirror::RETRY,
+        _ => return Err("this broker does not know the action".to_owned()),
+    };
+    let (pattern, mut topics) =
+        (request.pattern.as_deref().map(name_pattern).transpose()?, Vec::new());
+    let mut has_match = false;
+    for link in MirroredTopic::of_mirror(&image.configs, &request.mirror) {
+        let is_selected = pattern.as_ref().map_or(Ok(true), |it| it.matches(link.name))?;
+        let partitions = image.topics.by_name(link.name).into_iter().flat_map(|it| &it.partitions);
+        let has_failed =
+            || partitions.map(|it| it.index).any(|index| link.has(Mark::Failure, index));
+        let is_affected = match request.action {
+            Request::PAUSE | Request::RESUME => link.state().has_source(),
+            Request::RECOVER => link.state().has_source() && has_failed(),
+            _ => true,
+        };
+        has_match |= is_selected;
+        topics.extend((is_selected && is_affected).then(|| Str::from(link.name)));
+    }
+    if !has_match && pattern.is_some() {
+        return Err("the pattern matches no topic of the mirror".to_owned());
+    }
+    let has_patterns = Mirror::named(&image.configs, &request.mirror)
+        .is_some_and(|it| it.patterns().next().is_some());
+    if action == ChangeMirror::RESUME
+        && has_match
+        && topics.is_empty()
+        && (pattern.is_some() || !has_patterns)
+    {
+        return Err("stopped topics cannot be resumed: delete them, and run --start".to_owned());
+    }
+    let named = topics.iter().map(|name| ChangedTopic { name: name.clone(), ..Default::default() });
+    let change = ChangeMirror {
+        is_whole: pattern.is_none(),
+        topics: named.collect(),
+        ..ChangeMirror::new(action, &request.mirror)
+    };
+    Ok(Prepared { changes: vec![change], topics, warnings: Vec::new() })
+}

@@ -1,0 +1,114 @@
+//! What a broker keeps in memory for its mirrors.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use millrace_engine::shard::call::MirrorError;
+use millrace_formats::types::{Offset, TimestampMs, TopicPartition};
+use millrace_io::Env;
+use millrace_io::event::{Event, race};
+use millrace_metadata::configs::ConfigMap;
+use millrace_metadata::mirrors::Mirror;
+
+use crate::mirror::shard::{Fetchers, TaskGuard};
+use crate::mirror::source::SourceView;
+use crate::protocol::messages::millrace_mirror::MirrorGroupReport;
+
+/// The mirrors of one shard.
+#[derive(Default)]
+pub(crate) struct Mirrors {
+    pub(super) fetchers: Fetchers,
+    /// Only on shard 0.
+    pub(super) runners: RefCell<BTreeMap<String, (Rc<Runner>, TaskGuard)>>,
+}
+
+impl Mirrors {
+    pub(super) fn runner(&self, name: &str) -> Option<Rc<Runner>> {
+        self.runners.borrow().get(name).map(|(runner, _)| Rc::clone(runner))
+    }
+}
+
+/// The reports of groups, by topic.
+pub(super) type GroupReports = BTreeMap<String, Vec<MirrorGroupReport>>;
+
+/// One mirror with one version of its settings.
+#[derive(Default)]
+pub(super) struct Runner {
+    pub name: String,
+    pub source_id: String,
+    pub values: ConfigMap,
+    /// The leaders of the mirrored topics in the source.
+    pub view: RefCell<Rc<SourceView>>,
+    pub surveys: Cell<i64>,
+    pub problems: RefCell<Vec<String>>,
+    pub lags: RefCell<BTreeMap<TopicPartition, Lag>>,
+    pub groups: RefCell<GroupReports>,
+    /// Why partitions do not complete a cut or a stop.
+    pub obstacles: RefCell<BTreeMap<TopicPartition, MirrorError>>,
+    pub reassign: Event,
+    pub inspect: Event,
+    pub find_leaders: Event,
+    pub survey: Event,
+}
+
+impl Runner {
+    pub fn new(mirror: Mirror<'_>) -> Self {
+        let (name, source_id) = (mirror.name.to_owned(), mirror.source_id().to_owned());
+        Self { name, source_id, values: mirror.settings(), ..Self::default() }
+    }
+
+    /// Logs the first problem if it is new.
+    pub fn set_problems(&self, problems: Vec<String>) {
+        match (problems.first(), self.problems.borrow().first()) {
+            (Some(problem), None) => {
+                tracing::warn!(mirror = self.name, ?problem, "a mirror has a problem: trying again")
+            }
+            (None, Some(_)) => tracing::info!(mirror = self.name, "the mirror works again"),
+            _ => {}
+        }
+        self.problems.replace(problems);
+    }
+}
+
+/// How far a partition was behind when the source last answered.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Lag {
+    pub source_end: Offset,
+    pub offsets: i64,
+    /// Whether that was in the last survey.
+    pub is_current: bool,
+    /// The copy has all records that the source had at this time.
+    pub complete_ms: TimestampMs,
+    /// An earlier end of the source that the copy has not reached, with its time.
+    awaited: Option<(Offset, TimestampMs)>,
+}
+
+impl Lag {
+    pub fn update(&mut self, source_end: Offset, copied: Offset, asked_ms: TimestampMs) {
+        let ends = [self.awaited, Some((source_end, asked_ms))].into_iter().flatten();
+        let reached = ends.clone().filter(|(end, _)| *end <= copied).map(|(_, ms)| ms);
+        *self = Self {
+            source_end,
+            offsets: (source_end - copied).max(0),
+            is_current: true,
+            complete_ms: reached.fold(self.complete_ms, i64::max),
+            awaited: ends.clone().find(|(end, _)| *end > copied),
+        };
+    }
+}
+
+pub(super) async fn sleep(env: &Env, ms: u64) {
+    env.sleep_until(env.now().plus_ms(ms)).await;
+}
+
+/// Waits for a time or an event, and returns whether it was the event.
+pub(super) async fn is_raised_within(env: &Env, event: &Event, ms: u64) -> bool {
+    let mut is_raised = false;
+    let raised = async {
+        event.wait().await;
+        is_raised = true;
+    };
+    race(raised, sleep(env, ms)).await;
+    is_raised
+}

@@ -1,0 +1,86 @@
+//! Reads the offsets of the source's groups.
+
+use millrace_coordinators::group::call::OffsetCommitPartition;
+use millrace_formats::codec::Str;
+use millrace_formats::types::Offset;
+
+use super::source::{Source, check};
+use crate::cluster::connection::NodeConnection;
+use crate::protocol::messages::describe_share_group_offsets::DescribeShareGroupOffsetsRequestGroup;
+use crate::protocol::messages::{
+    DescribeShareGroupOffsetsRequest, ListGroupsRequest, OffsetFetchRequest,
+};
+
+/// A group of the source.
+pub(crate) struct SourceGroup {
+    pub name: String,
+    pub is_share: bool,
+    pub has_members: bool,
+}
+
+/// The groups that one broker coordinates, and that the mirror copies.
+pub(crate) async fn list(
+    source: &Source,
+    coordinator: &NodeConnection,
+) -> Result<Vec<SourceGroup>, String> {
+    let response = source.call(coordinator, &ListGroupsRequest::default()).await?;
+    check(|| "the list of its groups".to_owned(), response.error_code)?;
+    let copied =
+        response.groups.into_iter().filter(|it| source.settings.copies_group(&it.group_id));
+    let groups = copied.map(|group| SourceGroup {
+        name: group.group_id.into(),
+        is_share: group.protocol_type == "share",
+        has_members: !matches!(group.group_state.as_str(), "" | "Empty" | "Dead"),
+    });
+    Ok(groups.collect())
+}
+
+/// The offsets of a group by topic. `copied` returns an offset that the source's partition had reached before this call.
+pub(crate) async fn offsets(
+    source: &Source,
+    coordinator: &NodeConnection,
+    group: &SourceGroup,
+    copied: &dyn Fn(&str, i32) -> Option<Offset>,
+) -> Result<Vec<(Str, Vec<OffsetCommitPartition>)>, String> {
+    let group_id = Str::from(&group.name);
+    let check = |code| check(|| format!("the offsets of group {:.200}", group.name), code);
+    // With a leader epoch of the source, Java's consumer would wait for it for ever.
+    let entry = |code, partition, offset: Offset, metadata: Option<Str>| {
+        check(code).map(|()| OffsetCommitPartition {
+            partition,
+            offset,
+            leader_epoch: -1,
+            metadata: metadata.map(String::from),
+        })
+    };
+    if !group.is_share {
+        let request = OffsetFetchRequest { group_id, topics: None, ..Default::default() };
+        let response = source.call(coordinator, &request).await?;
+        check(response.error_code)?;
+        let topics = response.topics.into_iter().map(|topic| {
+            let partitions = topic.partitions.into_iter().map(|it| {
+                entry(it.error_code, it.partition_index, it.committed_offset, it.metadata)
+            });
+            Ok((topic.name, partitions.collect::<Result<_, _>>()?))
+        });
+        return topics.collect();
+    }
+    let groups = vec![DescribeShareGroupOffsetsRequestGroup { group_id, topics: None }];
+    let response = source.call(coordinator, &DescribeShareGroupOffsetsRequest { groups }).await?;
+    response.groups.iter().try_for_each(|group| check(group.error_code))?;
+    let topics = response.groups.into_iter().flat_map(|group| group.topics).map(|topic| {
+        let partitions = topic.partitions.iter().map(|it| {
+            // Kafka's start offset does not pass the last acknowledged records until further ones are acknowledged.
+            let finished = copied(&topic.topic_name, it.partition_index)
+                .filter(|_| it.lag == 0 && it.start_offset >= 0);
+            entry(
+                it.error_code,
+                it.partition_index,
+                it.start_offset.max(finished.unwrap_or(-1)),
+                None,
+            )
+        });
+        Ok((topic.topic_name.clone(), partitions.collect::<Result<_, _>>()?))
+    });
+    topics.collect()
+}

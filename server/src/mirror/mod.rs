@@ -1,0 +1,12 @@
+//! Reads the source of a mirror, as a client of that cluster (`docs/internals/decisions/0049-mirroring.md`). `api::mirrors` decides what
+//! to read.
+
+mod cursor;
+mod fetcher;
+mod files;
+pub(crate) mod groups;
+pub(crate) mod plan;
+pub(crate) mod settings;
+pub(crate) mod shard;
+pub(crate) mod source;
+pub(crate) mod topics;

@@ -1,0 +1,52 @@
+//! What shard 0 asks a shard to copy, and what that shard reports.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use millrace_formats::codec::Str;
+use millrace_formats::types::{LeaderEpoch, ProducerId, TimestampMs, TopicId, TopicPartition};
+
+use super::settings::MirrorSettings;
+
+/// A partition to copy.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(crate) struct Assignment {
+    pub topic: Str,
+    /// The epoch in which this broker leads it.
+    pub leader_epoch: LeaderEpoch,
+    pub source_id: TopicId,
+    pub source_epoch: LeaderEpoch,
+    pub producer_mask: ProducerId,
+    pub may_start_late: bool,
+    /// Nothing was copied before this time.
+    pub began_ms: TimestampMs,
+    /// If the topic is compacted, how long the source keeps tombstones and markers.
+    pub tombstone_ms: Option<i64>,
+}
+
+/// The host and the port of a broker of the source, and the number of a connection to it.
+pub(crate) type FetcherId = (String, u16, u64);
+pub(crate) type Assignments = BTreeMap<FetcherId, BTreeMap<TopicPartition, Assignment>>;
+
+/// All that one shard copies for one mirror.
+pub(crate) struct Plan {
+    pub settings: Arc<MirrorSettings>,
+    pub source_id: String,
+    /// The limit of each response. Bytes.
+    pub response_bytes: i32,
+    pub assignments: Assignments,
+}
+
+/// The state of a partition in its fetcher.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(crate) enum Status {
+    /// The copy has not been compared with the source yet.
+    #[default]
+    Starting,
+    /// The source continues the copy.
+    Copying,
+    /// The fetcher tries again.
+    Delayed(String),
+    /// The source does not continue the copy.
+    Failed(String),
+}

@@ -29,6 +29,29 @@ pub(super) struct Cursor {
     pub first_batch: Option<Offset>,
     /// The offset and the checksum of an unexpected batch. The source has to repeat it, because the network may have changed either.
     pub doubted: Option<(Offset, u32)>,
+    /// The first records that were missing in the last response.
+    pub gap: Option<Gap>,
+}
+
+/// Records that the source's cleaner has removed before they were copied.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Gap {
+    offset: Offset,
+    /// They were written at most this long ago.
+    age_ms: i64,
+}
+
+impl Gap {
+    /// Fails if they can include tombstones. `None` is a topic without compaction.
+    pub fn check(self, tombstone_ms: Option<i64>) -> Result<(), Status> {
+        if tombstone_ms.is_none_or(|ms| self.age_ms <= ms) {
+            return Ok(());
+        }
+        failed(&format!(
+            "the copy is older than delete.retention.ms, so the source may have removed tombstones after offset {} (mirror.tombstone.check.enable)",
+            self.offset
+        ))
+    }
 }
 
 /// The result of a fetch for one partition.
@@ -67,6 +90,7 @@ impl Cursor {
         if !self.has_records {
             self.complete_ms = now_ms;
         }
+        self.gap = None;
         let (before, mut previous_end, mut is_repeated) = (self, 0, false);
         while let Some(header) =
             next_batch(&mut rest, previous_end..fetched.high_watermark.min(OFFSET_MAX))?
@@ -81,7 +105,15 @@ impl Cursor {
             let overlaps = header.base_offset < end && end < header.next_offset();
             let (differs, has_gap) =
                 (differs || (overlaps && self.has_records), header.first_offset_min() > end);
-            if !is_repeated && (differs || (has_gap && task.tombstone_ms.is_none())) {
+            // Compaction leaves gaps, but only a later batch shows that an offset is not too high.
+            let is_unproven = has_gap
+                && (task.tombstone_ms.is_none()
+                    || next_batch(&mut &*rest, 0..OFFSET_MAX)?.is_none());
+            if is_unproven && task.tombstone_ms.is_some() && before.end < end {
+                rest = &fetched.records[fetched.records.len() - rest.len() - header.size_bytes()..];
+                break;
+            }
+            if !is_repeated && (differs || is_unproven) {
                 let doubted = Some((header.base_offset, header.crc));
                 if self.doubted.take() != doubted {
                     return Ok((Self { doubted, ..before }, None));
@@ -94,13 +126,9 @@ impl Cursor {
             if header.next_offset() == end {
                 continue;
             }
-            let is_cleaned = has_gap || !is_complete(&header);
-            if is_cleaned
-                && task.tombstone_ms.is_some_and(|ms| now_ms.saturating_sub(self.complete_ms) > ms)
-            {
-                return failed(&format!(
-                    "the copy is older than delete.retention.ms, so the source may have removed tombstones after offset {end} (mirror.tombstone.check.enable)"
-                ));
+            if has_gap || !is_complete(&header) {
+                let gap = Gap { offset: end, age_ms: now_ms.saturating_sub(self.complete_ms) };
+                self.gap.get_or_insert(gap).check(task.tombstone_ms)?;
             }
             offset = offset.min(header.base_offset);
             if let Some(first) = self.first_batch.take().filter(|first| *first < offset) {
@@ -226,15 +254,23 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_without_compaction_has_to_be_repeated() {
-        let after = |cursor: Cursor, offset: &i64| {
-            let fetched =
-                Batches { records: batch(*offset, "a").into(), log_start: 0, high_watermark: 9 };
-            cursor.advance(&Assignment::default(), &fetched, 0).unwrap().0
-        };
-        for (offsets, end) in [([4, 0], 1), ([4, 2], 0), ([4, 4], 5)] {
-            assert_eq!(offsets.iter().fold(Cursor::default(), after).end, end);
+    fn a_gap_has_to_be_repeated_or_followed_by_a_batch() {
+        for tombstone_ms in [None, Some(100)] {
+            let task = Assignment { tombstone_ms, ..Assignment::default() };
+            let after = |cursor: Cursor, offset: &i64| {
+                let fetched = Batches {
+                    records: batch(*offset, "a").into(),
+                    log_start: 0,
+                    high_watermark: 9,
+                };
+                cursor.advance(&task, &fetched, 0).unwrap().0
+            };
+            for (offsets, end) in [([4, 0], 1), ([4, 2], 0), ([4, 4], 5)] {
+                assert_eq!(offsets.iter().fold(Cursor::default(), after).end, end);
+            }
         }
+        assert_eq!(after(&[(8, "ab"), (12, "c"), (15, "d")], Some(100)), Ok(13));
+        assert_eq!(after(&[(8, "ab"), (12, "c"), (13, "d")], Some(100)), Ok(14));
     }
 
     #[test]

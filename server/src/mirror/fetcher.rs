@@ -19,6 +19,7 @@ use millrace_io::event::race;
 use super::cursor::{Batches, Cursor};
 use super::plan::{Assignment, Status};
 use super::source::{EARLIEST, LATEST, Source, check};
+use super::tombstones::Retentions;
 use crate::cluster::connection::{HostPort, NodeConnection};
 use crate::cluster::fetched_partitions::{FetchedPartitions, Session};
 use crate::limits::REPLICA_RETRY_MS_MIN;
@@ -186,6 +187,7 @@ struct Transfer<'a> {
     partitions: FetchedPartitions,
     /// The local id of each topic, by the name or the id that responses have.
     topics: BTreeMap<(Str, TopicId), TopicId>,
+    retentions: Retentions,
     /// Whether shard 0 should look at the partitions and the source.
     has_news: bool,
 }
@@ -211,7 +213,14 @@ impl<'a> Transfer<'a> {
             topics.insert((copy.task.topic.clone(), TopicId::ZERO), id.topic_id);
             topics.insert((Str::default(), copy.task.source_id), id.topic_id);
         }
-        Self { fetcher, connection, partitions, topics, has_news: false }
+        Self {
+            fetcher,
+            connection,
+            partitions,
+            topics,
+            retentions: Retentions::default(),
+            has_news: false,
+        }
     }
 
     /// Returns why the connection has ended.
@@ -304,6 +313,7 @@ impl<'a> Transfer<'a> {
         let throttle_ms =
             u64::try_from(response.throttle_time_ms).unwrap_or(0).min(settings.timeout_ms);
         let Work { appends, lookups } = self.sort(response, bytes == 0 && throttle_ms == 0);
+        let appends = self.check_gaps(appends).await;
         let has_advanced = self.store(appends).await;
         self.look_up(lookups).await;
         // A source that answers at once without new records must not keep the shard busy.
@@ -400,6 +410,28 @@ impl<'a> Transfer<'a> {
             None => self.fetcher.copies[&id].cursor.set(Some(next)),
         }
         Ok(())
+    }
+
+    /// Leaves out the partitions that may have missed tombstones.
+    async fn check_gaps(
+        &mut self,
+        appends: Vec<(MirrorItem, Cursor)>,
+    ) -> Vec<(MirrorItem, Cursor)> {
+        let Fetcher { client, source, copies, .. } = self.fetcher;
+        let (now, mut passed) = (client.env().now(), Vec::with_capacity(appends.len()));
+        for (item, next) in appends {
+            if let Some(gap) = next.gap.filter(|_| source.settings.checks_tombstones) {
+                let topic = &copies[&item.partition].task.topic;
+                let retention = self.retentions.of(topic, source, &self.connection, now).await;
+                if let Err(status) = retention.map_err(Status::Delayed).and_then(|ms| gap.check(ms))
+                {
+                    self.continue_at(item.partition, Err(status));
+                    continue;
+                }
+            }
+            passed.push((item, next));
+        }
+        passed
     }
 
     /// Returns whether a log has grown.

@@ -9,4 +9,5 @@ pub(crate) mod plan;
 pub(crate) mod settings;
 pub(crate) mod shard;
 pub(crate) mod source;
+pub(crate) mod tombstones;
 pub(crate) mod topics;

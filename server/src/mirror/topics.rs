@@ -78,14 +78,7 @@ pub(crate) async fn compare(
 ) -> Result<Differences, String> {
     let mut found = Differences::default();
     for names in names.chunks(TOPICS_PER_REQUEST) {
-        let resources = names.iter().map(|name| DescribeConfigsRequestResource {
-            resource_type: ResourceKind::TOPIC.0,
-            resource_name: (*name).into(),
-            configuration_keys: None,
-        });
-        let request =
-            DescribeConfigsRequest { resources: resources.collect(), ..Default::default() };
-        let described = source.ask(&request).await?.results;
+        let described = source.ask(&settings_request(names)).await?.results;
         let new_partitions = |name: &str| {
             let known = image.topics.by_name(name).map_or(0, |it| it.partitions.len());
             let all = (0..).zip(&view.topics[name].partitions);
@@ -96,11 +89,10 @@ pub(crate) async fn compare(
         for &name in names {
             let mut compare_one = || {
                 let mut topic = layout(&source.settings, image, &view.topics[name])?;
-                let theirs = described.iter().find(|it| it.resource_name == name);
-                let theirs = theirs.ok_or("the source does not describe its settings")?;
+                let theirs = settings_in(&described, name)?;
                 let ours = image.configs.get_topic(name).cloned().unwrap_or_default();
                 topic.settings =
-                    changed_settings(&source.settings, theirs, &ours, &mut found.ignored)?;
+                    changed_settings(&source.settings, theirs, &ours, &mut found.ignored);
                 for partition in new_partitions(name) {
                     topic
                         .late_starts
@@ -114,6 +106,29 @@ pub(crate) async fn compare(
             }
         }
     }
+    Ok(found)
+}
+
+pub(super) fn settings_request(names: &[&str]) -> DescribeConfigsRequest {
+    let resources = names.iter().map(|name| DescribeConfigsRequestResource {
+        resource_type: ResourceKind::TOPIC.0,
+        resource_name: (*name).into(),
+        configuration_keys: None,
+    });
+
+    DescribeConfigsRequest { resources: resources.collect(), ..Default::default() }
+}
+
+pub(super) fn settings_in<'a>(
+    described: &'a [DescribeConfigsResponseResource],
+    topic: &str,
+) -> Result<&'a DescribeConfigsResponseResource, String> {
+    let found = described.iter().find(|it| it.resource_name == topic);
+    let found = found.ok_or("the source does not describe its settings")?;
+    check(
+        || "its settings, which need the permission DescribeConfigs".to_owned(),
+        found.error_code,
+    )?;
     Ok(found)
 }
 
@@ -149,11 +164,7 @@ fn changed_settings(
     theirs: &DescribeConfigsResponseResource,
     ours: &ConfigMap,
     ignored: &mut BTreeMap<String, usize>,
-) -> Result<Vec<ChangedSetting>, String> {
-    check(
-        || "its settings, which need the permission DescribeConfigs".to_owned(),
-        theirs.error_code,
-    )?;
+) -> Vec<ChangedSetting> {
     let follows = |name: &str| {
         !OF_CLUSTER.iter().any(|it| name.starts_with(it))
             && settings.excluded_settings.matches(name) != Ok(true)
@@ -183,7 +194,7 @@ fn changed_settings(
         name: name.into(),
         value: value.map(Str::from),
     };
-    Ok(wanted.into_iter().map(setting).collect())
+    wanted.into_iter().map(setting).collect()
 }
 
 /// The ACLs of the source for groups, transactional ids and the topics of a mirror. Those for its cluster would govern this one.

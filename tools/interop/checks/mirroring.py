@@ -254,6 +254,33 @@ def compaction_and_tiering(context: Context) -> None:
         mirror.await_copy("events")
 
 
+@check("mirroring: tombstones that the source removes during an outage fail the partition, also with new settings", **OPTIONS)
+def missed_tombstones(context: Context) -> None:
+    from confluent_kafka import Producer
+    with node(context, "source", {"log.cleaner.backoff.ms": 100}) as source, node(context, "copy") as copy:
+        mirror, client = Mirror(context, source, copy), confluent.admin(source)
+        producer = Producer({"bootstrap.servers": source.bootstrap, **confluent.QUIET})
+
+        def put(key: str, value: str | None) -> list[bytes]:
+            producer.produce("state", value, key)
+            producer.flush(WAIT_SECONDS)
+            return [record[3] for record in records(source, "state")]
+        confluent.create(source, "state", config={"cleanup.policy": "compact", "segment.ms": 1, "min.cleanable.dirty.ratio": 0})
+        put("deleted", "value")
+        put("kept", "value")
+        mirror.start()
+        before = mirror.await_copy("state")
+        copy.kill()
+        expect(not change_setting(client, "state", "delete.retention.ms", "1"), "the source refuses the setting")
+        put("deleted", None)
+        confluent.until(lambda: b"deleted" not in put("other", "value"), "the source keeps the tombstone", WAIT_SECONDS)
+        copy.start()
+        mirror.await_text("FAILED", "may have removed tombstones after offset 2")
+        expect(records(copy, "state") == before, "the copy has continued without the tombstone")
+        mirror.command("--recover", "--accept-loss")
+        confluent.until(lambda: {it[3] for it in records(copy, "state")} == {b"kept", b"other"}, "no new copy", WAIT_SECONDS)
+
+
 @check("mirroring: with 31 shards, records need no calls between shards, and one connection for each shard", **OPTIONS)
 def counts(context: Context) -> None:
     shards, partitions, rounds = 31, 62, 5

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use millrace_base::inject_fault;
 use millrace_formats::types::ShardId;
 use millrace_metadata::mirrors::{Mark, Mirror, producer_id_mask};
-use millrace_metadata::topic_config::TopicConfig;
 
 use super::led;
 use super::state::{Runner, sleep};
 use crate::api::{Broker, tell_shard};
 use crate::mirror::plan::{Assignment, Assignments, Plan};
 use crate::mirror::settings::MirrorSettings;
+use crate::mirror::tombstones;
 
 /// Changes of the metadata within this time are applied together.
 const INTERVAL_MS: u64 = 50;
@@ -72,7 +72,7 @@ fn assignments(
     runner: &Runner,
     settings: &MirrorSettings,
 ) -> BTreeMap<ShardId, Assignments> {
-    let (image, view, defaults) = (broker.image(), runner.view.borrow(), TopicConfig::default());
+    let (image, view) = (broker.image(), runner.view.borrow());
     let producer_mask = match inject_fault!(KeepSourceProducerIds) {
         true => 0,
         false => producer_id_mask(&runner.source_id, &broker.cluster_id),
@@ -88,10 +88,10 @@ fn assignments(
         if view.break_of(link.name, link.source_id()).is_some() {
             continue;
         }
-        let values = image.configs.get_topic(link.name).cloned().unwrap_or_default();
-        let (config, _) = TopicConfig::parse_lenient(&values, &defaults);
+        let retention =
+            image.configs.get_topic(link.name).and_then(|it| tombstones::retention_ms(it));
         let tombstone_ms =
-            if settings.checks_tombstones { config.delete_retention_ms } else { i64::MAX };
+            retention.map(|ms| if settings.checks_tombstones { ms } else { i64::MAX });
         for partition in partitions.iter().filter(|it| link.is_copying(it.id.partition)) {
             let (id, index) = (partition.id, partition.id.partition);
             let Some((address, source_epoch)) = view.leader(link.name, index) else {
@@ -106,7 +106,7 @@ fn assignments(
                 producer_mask,
                 may_start_late: link.has(Mark::LateStart, index),
                 began_ms: link.mark(Mark::Began, index).unwrap_or(link.since_ms()),
-                tombstone_ms: config.cleanup_policy.compact.then_some(tombstone_ms),
+                tombstone_ms,
             };
             // A shard has about every nth partition of a topic.
             let turn = u64::from(index.unsigned_abs()) / u64::from(broker.client.shards());

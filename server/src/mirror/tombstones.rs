@@ -1,0 +1,45 @@
+//! Asks the source how long it keeps tombstones. After an interruption, the copied settings can be outdated.
+
+use std::collections::BTreeMap;
+
+use millrace_formats::codec::Str;
+use millrace_formats::types::Nanos;
+use millrace_metadata::configs::ConfigMap;
+use millrace_metadata::topic_config::TopicConfig;
+
+use super::source::Source;
+use super::topics::{settings_in, settings_request};
+use crate::cluster::connection::NodeConnection;
+
+/// `None` if a topic with these settings is not compacted.
+pub(crate) fn retention_ms(values: &ConfigMap) -> Option<i64> {
+    let (config, _) = TopicConfig::parse_lenient(values, &TopicConfig::default());
+    config.cleanup_policy.compact.then_some(config.delete_retention_ms)
+}
+
+/// Recent answers by topic, with their times.
+#[derive(Default)]
+pub(super) struct Retentions(BTreeMap<Str, (Nanos, Option<i64>)>);
+
+impl Retentions {
+    pub async fn of(
+        &mut self,
+        topic: &Str,
+        source: &Source,
+        connection: &NodeConnection,
+        now: Nanos,
+    ) -> Result<Option<i64>, String> {
+        let known = self.0.get(topic).filter(|it| now.ms_since(it.0) < source.settings.refresh_ms);
+        if let Some((_, ms)) = known {
+            return Ok(*ms);
+        }
+        let described = source.call(connection, &settings_request(&[topic])).await?.results;
+        let values = settings_in(&described, topic)?
+            .configs
+            .iter()
+            .filter_map(|it| Some((it.name.as_str().to_owned(), it.value.as_deref()?.to_owned())));
+        let ms = retention_ms(&values.collect());
+        self.0.insert(topic.clone(), (now, ms));
+        Ok(ms)
+    }
+}

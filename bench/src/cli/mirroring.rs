@@ -141,8 +141,13 @@ impl MirroringArgs {
     }
 
     fn fill(&self, address: &str, load: LoadArgs) -> Result<(), CommandError> {
-        let mut load =
-            LoadArgs { topic: Some(TOPIC.to_owned()), partitions: None, consumers: 0, ..load };
+        let mut load = LoadArgs {
+            topic: Some(TOPIC.to_owned()),
+            partitions: None,
+            consumers: 0,
+            groups: 0,
+            ..load
+        };
         load.set_warmup_only(Duration::from_millis(1));
         load.prefill = Some(self.size);
         let target = self.common.start.open(&TargetSpec::Address(address.to_owned()), "source")?;

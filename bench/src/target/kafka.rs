@@ -9,6 +9,7 @@ use super::credentials::{Credentials, protocol};
 use super::start_error::{StartError, io_error};
 
 pub const VERSION: &str = "4.4.0";
+const MIRROR_MAKER_VERSION: &str = "4.3.1";
 /// Formats a node as the only controller of its cluster.
 pub const STANDALONE: &str = "--standalone";
 const JAVA_VERSION_MIN: u32 = 17;
@@ -198,7 +199,7 @@ pub(super) fn java(libraries: &Path, jvm_options: &[&str], class: &str) -> Comma
 
 /// Downloads Kafka and its tools unless they are in the cache. Returns the directory of the libraries.
 pub fn install(cache: Option<&Path>, log: &impl Fn(&str)) -> Result<PathBuf, StartError> {
-    install_as(cache, "kafka", POM, log)
+    install_as(cache, "kafka", VERSION, POM, log)
 }
 
 /// The same with MirrorMaker in the place of the tools.
@@ -206,12 +207,15 @@ pub(super) fn install_mirror_maker(
     cache: Option<&Path>,
     log: &impl Fn(&str),
 ) -> Result<PathBuf, StartError> {
-    install_as(cache, "mirror-maker", &POM.replace("kafka-tools", "connect-mirror"), log)
+    let project =
+        POM.replace("kafka-tools", "connect-mirror").replace(VERSION, MIRROR_MAKER_VERSION);
+    install_as(cache, "mirror-maker", MIRROR_MAKER_VERSION, &project, log)
 }
 
 fn install_as(
     cache: Option<&Path>,
     name: &str,
+    version: &str,
     project: &str,
     log: &impl Fn(&str),
 ) -> Result<PathBuf, StartError> {
@@ -220,12 +224,12 @@ fn install_as(
     // Maven would resolve a relative path from the directory of the project file.
     let cache =
         std::path::absolute(cache).map_err(io_error("cannot resolve the cache directory"))?;
-    let libraries = cache.join(format!("{name}-{VERSION}")).join("libs");
-    let broker_jar = libraries.join(format!("kafka_2.13-{VERSION}.jar"));
+    let libraries = cache.join(format!("{name}-{version}")).join("libs");
+    let broker_jar = libraries.join(format!("kafka_2.13-{version}.jar"));
     if broker_jar.is_file() && libraries.join("complete").is_file() {
         return Ok(libraries);
     }
-    log(&format!("downloading Kafka {VERSION} to {} (only once)", libraries.display()));
+    log(&format!("downloading Kafka {version} to {} (only once)", libraries.display()));
     let what = || format!("cannot create {}", libraries.display());
     fs::create_dir_all(&libraries).map_err(io_error(what()))?;
     let pom = libraries.with_file_name("pom.xml");

@@ -38,6 +38,7 @@ fn report(shard: ShardId, inventory: Inventory) -> ShardReport {
         stats: millrace_engine::shard::stats::ShardStats::default(),
         is_retention_suspended: false,
         inventory,
+        mirrors: Default::default(),
     }
 }
 

@@ -11,6 +11,7 @@ use millrace_engine::shard::call::MirrorStep;
 use millrace_formats::record::batch::{BatchHeader, HeaderError};
 use millrace_formats::types::{Offset, TimestampMs};
 
+use super::awaited_end::AwaitedEnd;
 use super::plan::{Assignment, Status};
 use super::source::OFFSET_MAX;
 
@@ -23,6 +24,7 @@ pub(super) struct Cursor {
     pub unconfirmed: Option<BatchHeader>,
     /// The source has not removed a tombstone that the copy needs, as long as it keeps those from this time on.
     pub complete_ms: TimestampMs,
+    pub awaited: AwaitedEnd,
     /// Whether the source had no further records in its last response.
     pub is_caught_up: bool,
     /// The end of the empty local log, if that is before `end`. The source's log may start within the batch that belongs there.
@@ -48,7 +50,7 @@ impl Gap {
             return Ok(());
         }
         failed(&format!(
-            "the copy is older than delete.retention.ms, so the source may have removed tombstones after offset {} (mirror.tombstone.check.enable)",
+            "the copy is older than delete.retention.ms, so the source may have removed tombstones after offset {} (raise that setting in the source, or turn off mirror.tombstone.check.enable)",
             self.offset
         ))
     }
@@ -92,9 +94,7 @@ impl Cursor {
         }
         self.gap = None;
         let (before, mut previous_end, mut is_repeated) = (self, 0, false);
-        while let Some(header) =
-            next_batch(&mut rest, previous_end..fetched.high_watermark.min(OFFSET_MAX))?
-        {
+        while let Some(header) = next_batch(&mut rest, previous_end..fetched.high_watermark)? {
             previous_end = header.next_offset();
             let end = self.end;
             if header.next_offset() < end {
@@ -140,9 +140,8 @@ impl Cursor {
             return Ok((self, None));
         }
         self.is_caught_up = self.end >= fetched.high_watermark;
-        if self.is_caught_up {
-            self.complete_ms = now_ms;
-        }
+        self.complete_ms =
+            self.awaited.update(fetched.high_watermark, now_ms, self.end).max(self.complete_ms);
         let records = fetched.records.slice(..fetched.records.len() - rest.len());
         let (log_start, producer_mask) = (fetched.log_start, task.producer_mask);
         Ok((self, Some(MirrorStep::Copy { offset, records, log_start, producer_mask })))
@@ -183,8 +182,12 @@ fn next_batch(rest: &mut &[u8], offsets: Range<Offset>) -> Result<Option<BatchHe
         Err(error) => return malformed(&error.to_string()),
     };
     let Some(after) = rest.get(header.size_bytes()..) else { return Ok(None) };
-    if header.last_offset_delta < 0 || !offsets.contains(&header.base_offset) {
+    if header.last_offset_delta < 0 || !(offsets.start..OFFSET_MAX).contains(&header.base_offset) {
         return malformed("its offsets are out of order, or outside of the log");
+    }
+    // Kafka reads the high watermark of a response before its records.
+    if header.base_offset >= offsets.end {
+        return Ok(None);
     }
     *rest = after;
     Ok(Some(header))
@@ -248,7 +251,8 @@ mod tests {
         for other in [(8, "ax"), (9, "b"), (8, "abc"), (10, "c")] {
             assert!(matches!(after(&[other], None), Err(Status::Failed(_))), "{other:?}");
         }
-        for outside in [-1, 9, 20, i64::MAX] {
+        assert_eq!(after(&[(8, "ab"), (10, "cdefghijkl"), (20, "m")], None), Ok(20));
+        for outside in [-1, 9, i64::MAX] {
             assert!(matches!(after(&[(8, "ab"), (outside, "c")], None), Err(Status::Delayed(_))));
         }
     }

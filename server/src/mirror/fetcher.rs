@@ -1,7 +1,7 @@
 //! Copies a fixed set of partitions from one broker of the source, in an incremental session like that of a follower.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use millrace_client::partition::NamedPartition;
@@ -18,7 +18,7 @@ use millrace_io::event::race;
 
 use super::cursor::{Batches, Cursor};
 use super::plan::{Assignment, Status};
-use super::source::{EARLIEST, LATEST, Source, check};
+use super::source::{EARLIEST, LATEST, Source, SourceView, check};
 use super::tombstones::Retentions;
 use crate::cluster::connection::{HostPort, NodeConnection};
 use crate::cluster::fetched_partitions::{FetchedPartitions, Session};
@@ -131,6 +131,11 @@ impl Fetcher {
         }
     }
 
+    async fn confirmed_view(&self, partitions: &BTreeSet<NamedPartition>) -> Option<SourceView> {
+        let view = self.source.view_at(&self.address, partitions).await.ok()?;
+        self.source.confirms_leaders(&view, partitions).await.then_some(view)
+    }
+
     /// Finds where a copy ends.
     async fn locate(&self, id: TopicPartition, log: Option<MirroredLog>) -> Result<Cursor, Status> {
         let copy = &self.copies[&id];
@@ -146,8 +151,10 @@ impl Fetcher {
         }
         let (end, has_records) = (log.log_end, log.log_start < log.log_end);
         let unconfirmed = if has_records { self.last_batch(id, end).await? } else { None };
-        let complete_ms =
-            copy.complete_ms.get().max(log.newest_ms.min(self.client.env().wall_ms()));
+        // A timestamp in the future says nothing about the age of the copy.
+        let newest_ms =
+            if log.newest_ms <= self.client.env().wall_ms() { log.newest_ms } else { 0 };
+        let complete_ms = copy.complete_ms.get().max(newest_ms);
         Ok(Cursor { end, has_records, unconfirmed, complete_ms, ..Cursor::default() })
     }
 
@@ -188,6 +195,7 @@ struct Transfer<'a> {
     /// The local id of each topic, by the name or the id that responses have.
     topics: BTreeMap<(Str, TopicId), TopicId>,
     retentions: Retentions,
+    renewed_ms: TimestampMs,
     /// Whether shard 0 should look at the partitions and the source.
     has_news: bool,
 }
@@ -219,13 +227,14 @@ impl<'a> Transfer<'a> {
             partitions,
             topics,
             retentions: Retentions::default(),
+            renewed_ms: 0,
             has_news: false,
         }
     }
 
     /// Returns why the connection has ended.
     async fn run(mut self) -> String {
-        let (mut session, mut renewed_ms) = (Session::default(), 0_i64);
+        let mut session = Session::default();
         loop {
             let forgotten = self.partitions.forgotten.len();
             self.resume_due().await;
@@ -238,17 +247,12 @@ impl<'a> Transfer<'a> {
                 self.fetcher.sleep(self.wait_ms()).await;
                 continue;
             }
-            let sent_ms = self.fetcher.client.env().wall_ms();
             session = match self.fetch(session).await {
                 Ok(next) => next,
                 Err(error) => return error,
             };
             if session.id == 0 {
                 self.partitions.forget_session();
-            }
-            if session.id != 0 && sent_ms.abs_diff(renewed_ms) >= WAIT_MS {
-                renewed_ms = sent_ms;
-                self.fetcher.renew_idle(sent_ms);
             }
             if std::mem::take(&mut self.has_news) {
                 (self.fetcher.notify)();
@@ -304,7 +308,7 @@ impl<'a> Transfer<'a> {
         if let Some(at) = settings.received.exceeded_until(env.now()) {
             env.sleep_until(at).await;
         }
-        let (request, sent) = (self.next_request(session), env.now());
+        let (request, sent, sent_ms) = (self.next_request(session), env.now(), env.wall_ms());
         let response = source.call(&self.connection, &request).await?;
         let next = session.after(&response)?;
         let parts = response.responses.iter().flat_map(|topic| &topic.partitions);
@@ -316,6 +320,11 @@ impl<'a> Transfer<'a> {
         let appends = self.check_gaps(appends).await;
         let has_advanced = self.store(appends).await;
         self.look_up(lookups).await;
+        // A throttled response omits all partitions.
+        if next.id != 0 && throttle_ms == 0 && sent_ms.abs_diff(self.renewed_ms) >= WAIT_MS {
+            self.renewed_ms = sent_ms;
+            self.fetcher.renew_idle(sent_ms);
+        }
         // A source that answers at once without new records must not keep the shard busy.
         let pause_ms = if has_advanced {
             0
@@ -477,11 +486,23 @@ impl<'a> Transfer<'a> {
         );
         let starts = source.offsets_at(&self.connection, &led, EARLIEST).await;
         let ends = source.offsets_at(&self.connection, &led, LATEST).await;
+        let (mut results, mut failed) = (Vec::new(), BTreeSet::new());
         for ((id, cursor), (named, _)) in lookups.into_iter().zip(&led) {
             let next = match (&starts[named], &ends[named]) {
                 (Ok(start), Ok(end)) => cursor.within(&copies[&id].task, *start, *end),
                 (Err(error), _) | (_, Err(error)) => Err(Status::Delayed(error.clone())),
             };
+            failed.extend(matches!(next, Err(Status::Failed(_))).then(|| named.clone()));
+            results.push((id, next));
+        }
+        let view =
+            if failed.is_empty() { None } else { self.fetcher.confirmed_view(&failed).await };
+        for ((id, mut next), (named, epoch)) in results.into_iter().zip(&led) {
+            let leader = view.as_ref().and_then(|view| view.leader(&named.topic, named.index));
+            if failed.contains(named) && leader.is_none_or(|it| it.1 != *epoch) {
+                next = Err(Status::Delayed("the source's leader lacks records, and its replicas do not confirm that it leads".to_owned()));
+                self.has_news = true;
+            }
             self.continue_at(id, next);
         }
     }

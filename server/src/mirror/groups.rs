@@ -1,21 +1,25 @@
 //! Reads the offsets of the source's groups.
 
+use std::cell::Cell;
+
 use millrace_coordinators::group::call::OffsetCommitPartition;
 use millrace_formats::codec::Str;
 use millrace_formats::types::Offset;
 
 use super::source::{Source, check};
 use crate::cluster::connection::NodeConnection;
+use crate::protocol::ErrorCode;
 use crate::protocol::messages::describe_share_group_offsets::DescribeShareGroupOffsetsRequestGroup;
 use crate::protocol::messages::{
-    DescribeShareGroupOffsetsRequest, ListGroupsRequest, OffsetFetchRequest,
+    DescribeShareGroupOffsetsRequest, FindCoordinatorRequest, ListGroupsRequest, OffsetFetchRequest,
 };
 
 /// A group of the source.
 pub(crate) struct SourceGroup {
     pub name: String,
     pub is_share: bool,
-    pub has_members: bool,
+    /// Whether it has members, or offsets in an open transaction.
+    pub is_active: Cell<bool>,
 }
 
 /// The groups that one broker coordinates, and that the mirror copies.
@@ -30,9 +34,18 @@ pub(crate) async fn list(
     let groups = copied.map(|group| SourceGroup {
         name: group.group_id.into(),
         is_share: group.protocol_type == "share",
-        has_members: !matches!(group.group_state.as_str(), "" | "Empty" | "Dead"),
+        is_active: Cell::new(!matches!(group.group_state.as_str(), "" | "Empty" | "Dead")),
     });
     Ok(groups.collect())
+}
+
+/// No broker lists the groups whose coordinator is offline.
+pub(crate) async fn check_coordinator(source: &Source, group: &Str) -> Result<(), String> {
+    let request = FindCoordinatorRequest { key: group.clone(), ..Default::default() };
+    match source.ask(&request).await?.error_code {
+        code if code == ErrorCode::GroupAuthorizationFailed.code() => Ok(()),
+        code => check(|| format!("the coordinator of group {group:.200}"), code),
+    }
 }
 
 /// The offsets of a group by topic. `copied` returns an offset that the source's partition had reached before this call.
@@ -54,8 +67,18 @@ pub(crate) async fn offsets(
         })
     };
     if !group.is_share {
-        let request = OffsetFetchRequest { group_id, topics: None, ..Default::default() };
-        let response = source.call(coordinator, &request).await?;
+        let require_stable = !group.is_active.get();
+        let request =
+            OffsetFetchRequest { group_id, topics: None, require_stable, ..Default::default() };
+        let mut response = source.call(coordinator, &request).await?;
+        let mut codes =
+            response.topics.iter().flat_map(|it| &it.partitions).map(|it| it.error_code);
+        if codes.any(|code| code == ErrorCode::UnstableOffsetCommit.code()) {
+            group.is_active.set(true);
+            response = source
+                .call(coordinator, &OffsetFetchRequest { require_stable: false, ..request })
+                .await?;
+        }
         check(response.error_code)?;
         let topics = response.topics.into_iter().map(|topic| {
             let partitions = topic.partitions.into_iter().map(|it| {

@@ -1,6 +1,7 @@
 //! Reads the source of a mirror, as a client of that cluster (`docs/internals/decisions/0049-mirroring.md`). `api::mirrors` decides what
 //! to read.
 
+pub(crate) mod awaited_end;
 mod cursor;
 mod fetcher;
 mod files;

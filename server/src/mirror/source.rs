@@ -1,7 +1,7 @@
 //! The brokers and topics of a mirror's source.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -19,8 +19,10 @@ use crate::protocol::ApiKey;
 use crate::protocol::messages::list_offsets::{
     ListOffsetsRequestPartition, ListOffsetsRequestTopic,
 };
-use crate::protocol::messages::metadata::{MetadataRequestTopic, MetadataResponseTopic};
-use crate::protocol::messages::{ListOffsetsRequest, MetadataRequest, Request};
+use crate::protocol::messages::metadata::{
+    MetadataRequestTopic, MetadataResponsePartition, MetadataResponseTopic,
+};
+use crate::protocol::messages::{ListOffsetsRequest, MetadataRequest, MetadataResponse, Request};
 
 pub(crate) const EARLIEST: i64 = -2;
 pub(crate) const LATEST: i64 = -1;
@@ -47,10 +49,47 @@ pub(crate) struct SourceView {
 }
 
 impl SourceView {
+    fn new(response: MetadataResponse) -> Result<Self, String> {
+        check(|| "its metadata".to_owned(), response.error_code)?;
+        if !(1..=BROKERS_MAX).contains(&response.brokers.len()) {
+            return Err(format!("the source lists {} brokers", response.brokers.len()));
+        }
+        let brokers = response.brokers.into_iter().filter_map(|it| {
+            Some((
+                it.node_id,
+                HostPort { host: format!("{:.255}", it.host), port: it.port.try_into().ok()? },
+            ))
+        });
+        let topics = response.topics.into_iter().filter_map(|mut topic| {
+            topic.partitions.sort_unstable_by_key(|partition| partition.partition_index);
+            Some((topic.name.clone()?, topic))
+        });
+        let cluster_id = response.cluster_id.unwrap_or_default().into();
+        Ok(Self { cluster_id, brokers: brokers.collect(), topics: topics.collect() })
+    }
+
+    fn partition(&self, topic: &str, index: i32) -> Option<&MetadataResponsePartition> {
+        let found = self.topics.get(topic)?.partitions.get(usize::try_from(index).ok()?);
+        found.filter(|it| it.partition_index == index)
+    }
+
+    /// The partitions that have a later leader in `other`.
+    pub fn outdated_by(&self, other: &Self) -> BTreeSet<NamedPartition> {
+        let mut found = BTreeSet::new();
+        for (name, topic) in &self.topics {
+            let outdated = topic.partitions.iter().filter(|ours| {
+                other
+                    .partition(name, ours.partition_index)
+                    .is_some_and(|it| it.leader_epoch > ours.leader_epoch)
+            });
+            found.extend(outdated.map(|it| NamedPartition::new(name, it.partition_index)));
+        }
+        found
+    }
+
     /// The address and the epoch of a partition's leader.
     pub fn leader(&self, topic: &str, index: i32) -> Option<(&HostPort, LeaderEpoch)> {
-        let found = self.topics.get(topic)?.partitions.get(usize::try_from(index).ok()?);
-        let partition = found.filter(|it| it.partition_index == index)?;
+        let partition = self.partition(topic, index)?;
         Some((self.brokers.get(&partition.leader_id)?, partition.leader_epoch))
     }
 
@@ -110,7 +149,9 @@ impl Source {
             return Err(format!("{address} is too old: a source needs Kafka 2.8 or later"));
         }
         connection.limit_responses(RESPONSE_BYTES_MAX);
+        // Later versions have other fields, for several groups at once.
         connection.limit_version(ApiKey::OffsetFetch, 7);
+        connection.limit_version(ApiKey::FindCoordinator, 3);
         let found = self
             .call(&connection, &metadata_request(Some(&[])))
             .await?
@@ -151,37 +192,50 @@ impl Source {
                 Ok(connection) => return Ok(connection),
                 Err(error) => first_error = first_error.or(Some(error)),
             }
-            self.candidates.borrow_mut().rotate_left(1);
+            self.prefer_next_broker();
         }
         Err(format!("cannot use the source: {}", first_error.unwrap_or_default()))
     }
 
+    pub fn prefer_next_broker(&self) {
+        self.candidates.borrow_mut().rotate_left(1);
+    }
+
     pub async fn ask<R: Request>(&self, request: &R) -> Result<R::Response, String> {
         let connection = self.any_connection().await?;
-        self.call(&connection, request).await
+        self.call(&connection, request).await.inspect_err(|_| self.prefer_next_broker())
     }
 
     /// Describes these topics, or all with their permitted operations.
     pub async fn view(&self, names: Option<&[&str]>) -> Result<SourceView, String> {
-        let response = self.ask(&metadata_request(names)).await?;
-        check(|| "its metadata".to_owned(), response.error_code)?;
-        if !(1..=BROKERS_MAX).contains(&response.brokers.len()) {
-            return Err(format!("the source lists {} brokers", response.brokers.len()));
-        }
-        let brokers = response.brokers.into_iter().filter_map(|it| {
-            Some((
-                it.node_id,
-                HostPort { host: format!("{:.255}", it.host), port: it.port.try_into().ok()? },
-            ))
-        });
-        let topics = response.topics.into_iter().filter_map(|mut topic| {
-            topic.partitions.sort_unstable_by_key(|partition| partition.partition_index);
-            Some((topic.name.clone()?, topic))
-        });
-        let cluster_id = response.cluster_id.unwrap_or_default().into();
-        let view = SourceView { cluster_id, brokers: brokers.collect(), topics: topics.collect() };
+        let view = SourceView::new(self.ask(&metadata_request(names)).await?)?;
         self.remember(&view);
         Ok(view)
+    }
+
+    /// Describes the topics of these partitions as one broker knows them.
+    pub async fn view_at(
+        &self,
+        address: &HostPort,
+        partitions: &BTreeSet<NamedPartition>,
+    ) -> Result<SourceView, String> {
+        let mut names = Vec::from_iter(partitions.iter().map(|it| &*it.topic));
+        names.dedup();
+        let connection = self.connection(address).await?;
+        SourceView::new(self.call(&connection, &metadata_request(Some(&names))).await?)
+    }
+
+    /// A deposed leader serves its shorter log until it learns of its successor, which is one of its in-sync replicas. So all of these have to agree.
+    pub async fn confirms_leaders(
+        &self,
+        view: &SourceView,
+        partitions: &BTreeSet<NamedPartition>,
+    ) -> bool {
+        let known = partitions.iter().filter_map(|it| view.partition(&it.topic, it.index));
+        let replicas = BTreeSet::from_iter(known.flat_map(|it| &it.isr_nodes));
+        let addresses = replicas.into_iter().filter_map(|id| view.brokers.get(id));
+        let views = join_all(addresses.map(|address| self.view_at(address, partitions))).await;
+        views.into_iter().all(|it| it.is_ok_and(|it| view.outdated_by(&it).is_disjoint(partitions)))
     }
 
     /// An isolated broker would keep its outdated metadata, so the next request goes to any broker that is listed.

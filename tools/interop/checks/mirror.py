@@ -52,9 +52,9 @@ class Mirror:
         self.source, self.destination, self.file = source, destination, context.work / "mirror.properties"
         self.settings = {"bootstrap.servers": source.bootstrap, "mirror.refresh.interval.ms": 200} | (settings or {})
 
-    def command(self, *arguments: object, code: int = 0) -> str:
+    def command(self, *arguments: object, code: int = 0, seconds: int = WAIT_SECONDS + 30) -> str:
         line = [storage_tool(), "cluster-mirrors", "--bootstrap-server", self.destination.bootstrap, "--mirror", "old", *arguments]
-        return "".join(run(line, seconds=WAIT_SECONDS + 30, code=code))
+        return "".join(run(line, seconds=seconds, code=code))
 
     def configuration(self, changes: dict[str, object] | None = None) -> list[object]:
         self.file.write_text("".join(f"{name}={value}\n" for name, value in (self.settings | (changes or {})).items()))

@@ -262,7 +262,8 @@ def missed_tombstones(context: Context) -> None:
         producer = Producer({"bootstrap.servers": source.bootstrap, **confluent.QUIET})
 
         def put(key: str, value: str | None) -> list[bytes]:
-            producer.produce("state", value, key)
+            # A wrong clock must not make the copy look recent.
+            producer.produce("state", value, key, timestamp=int(time.time() * 1000) + 1_800_000)
             producer.flush(WAIT_SECONDS)
             return [record[3] for record in records(source, "state")]
         confluent.create(source, "state", config={"cleanup.policy": "compact", "segment.ms": 1, "min.cleanable.dirty.ratio": 0})
@@ -277,6 +278,9 @@ def missed_tombstones(context: Context) -> None:
         copy.start()
         mirror.await_text("FAILED", "may have removed tombstones after offset 2")
         expect(records(copy, "state") == before, "the copy has continued without the tombstone")
+        # A new copy also has to be complete within that time.
+        expect(not change_setting(client, "state", "delete.retention.ms", "600000"), "the source refuses the setting")
+        confluent.until(lambda: setting(copy, "state", "delete.retention.ms") == "600000", "the setting does not follow", WAIT_SECONDS)
         mirror.command("--recover", "--accept-loss")
         confluent.until(lambda: {it[3] for it in records(copy, "state")} == {b"kept", b"other"}, "no new copy", WAIT_SECONDS)
 

@@ -51,7 +51,7 @@ impl Switch {
                 }));
             for group in topic.groups.iter().filter(|it| self.waits_for_groups && !it.is_local) {
                 found.extend(group.is_active.then(|| {
-                    format!("group {} of topic {name} has members in the source", group.name)
+                    format!("group {} of topic {name} has members in the source, or an open transaction", group.name)
                 }));
                 offsets.push((
                     format!(

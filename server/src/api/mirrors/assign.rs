@@ -18,7 +18,7 @@ use crate::mirror::tombstones;
 /// Changes of the metadata within this time are applied together.
 const INTERVAL_MS: u64 = 50;
 /// The responses of all mirrors take this part of `millrace.memory.bytes`, in addition to it.
-const MEMORY_DIVISOR: u64 = 4;
+const MEMORY_DIVISOR: u64 = 8;
 const RESPONSE_BYTES_MIN: u64 = 16 << 10;
 const RESPONSE_BYTES_MAX: u64 = 16 << 20;
 

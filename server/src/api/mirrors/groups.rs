@@ -10,6 +10,7 @@ use millrace_coordinators::group::call::{
 use millrace_coordinators::group::share::call::{ShareAlterOffsetsCall, StartOffsets};
 use millrace_coordinators::share::state::ShareKey;
 use millrace_engine::shard::call::Isolation;
+use millrace_formats::codec::Str;
 use millrace_formats::types::{Offset, TopicPartition};
 use millrace_io::join_all::join_all;
 use millrace_metadata::controller::topic_name::{CONSUMER_OFFSETS, SHARE_GROUP_STATE};
@@ -29,6 +30,8 @@ use crate::protocol::ErrorCode;
 use crate::protocol::messages::millrace_mirror::MirrorGroupReport;
 
 const GROUPS_AT_ONCE: usize = 64;
+/// So many groups of a topic are remembered while the source may be unable to list them.
+const VANISHED_MAX: usize = 1_000;
 
 /// One pass over the groups of the source.
 struct Pass<'a> {
@@ -55,8 +58,25 @@ pub(super) async fn copy(
     let pass = Pass { broker, runner, view, ends: RefCell::default(), reports: RefCell::default() };
     let results =
         join_all(view.brokers.values().map(|address| pass.copy_from(source, address))).await;
-    runner.groups.replace(pass.reports.take());
-    results.into_iter().filter_map(Result::err).collect()
+    let mut problems = Vec::from_iter(results.into_iter().filter_map(Result::err));
+    let mut reports = pass.reports.take();
+    let vanished = &names(&runner.groups.borrow()) - &names(&reports);
+    for group in &vanished {
+        if problems.is_empty() {
+            problems.extend(groups::check_coordinator(source, group).await.err());
+        }
+    }
+    // The next pass has to miss these groups again.
+    for (topic, earlier) in runner.groups.take().into_iter().filter(|_| !problems.is_empty()) {
+        let kept = earlier.into_iter().filter(|it| vanished.contains(&it.name));
+        reports.entry(topic).or_default().extend(kept.take(VANISHED_MAX));
+    }
+    runner.groups.replace(reports);
+    problems
+}
+
+fn names(reports: &GroupReports) -> BTreeSet<Str> {
+    reports.values().flatten().map(|it| it.name.clone()).collect()
 }
 
 async fn create_if_missing(broker: &Broker, topic: &str) -> Result<(), String> {
@@ -172,7 +192,7 @@ impl Pass<'_> {
                         .partitions
                         .iter()
                         .fold(0, |sum, it| it.offset.wrapping_add(sum)),
-                    is_active: group.has_members,
+                    is_active: group.is_active.get(),
                     is_local: stored == Ok(false),
                 },
             );

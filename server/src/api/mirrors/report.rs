@@ -99,7 +99,8 @@ fn describe_partition(
     let (lag, has_ended) =
         (runner.lags.borrow().get(&partition.id).copied(), link.has(Mark::End, index));
     let copied_offset = partition.copied(log);
-    let is_complete = lag.is_some_and(|lag| lag.is_current && lag.offsets == 0);
+    let is_complete =
+        lag.is_some_and(|lag| lag.is_current && lag.offsets == 0 && now_ms < lag.overdue_ms);
     // Timestamps are the only evidence after a restart, and the more precise one under load.
     let newest_ms =
         Some(log.newest_ms).filter(|ms| (0..=now_ms).contains(ms)).unwrap_or(link.since_ms());

@@ -11,6 +11,7 @@ use millrace_io::event::{Event, race};
 use millrace_metadata::configs::ConfigMap;
 use millrace_metadata::mirrors::Mirror;
 
+use crate::mirror::awaited_end::AwaitedEnd;
 use crate::mirror::shard::{Fetchers, TaskGuard};
 use crate::mirror::source::SourceView;
 use crate::protocol::messages::millrace_mirror::MirrorGroupReport;
@@ -80,21 +81,16 @@ pub(super) struct Lag {
     pub is_current: bool,
     /// The copy has all records that the source had at this time.
     pub complete_ms: TimestampMs,
-    /// An earlier end of the source that the copy has not reached, with its time.
-    awaited: Option<(Offset, TimestampMs)>,
+    /// From this time on, the next survey is overdue.
+    pub overdue_ms: TimestampMs,
+    awaited: AwaitedEnd,
 }
 
 impl Lag {
     pub fn update(&mut self, source_end: Offset, copied: Offset, asked_ms: TimestampMs) {
-        let ends = [self.awaited, Some((source_end, asked_ms))].into_iter().flatten();
-        let reached = ends.clone().filter(|(end, _)| *end <= copied).map(|(_, ms)| ms);
-        *self = Self {
-            source_end,
-            offsets: (source_end - copied).max(0),
-            is_current: true,
-            complete_ms: reached.fold(self.complete_ms, i64::max),
-            awaited: ends.clone().find(|(end, _)| *end > copied),
-        };
+        (self.source_end, self.offsets, self.is_current) =
+            (source_end, (source_end - copied).max(0), true);
+        self.complete_ms = self.awaited.update(source_end, asked_ms, copied).max(self.complete_ms);
     }
 }
 

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use millrace_client::partition::NamedPartition;
+use millrace_io::event::race;
 use millrace_metadata::controller::mirror_change::{ChangeMirror, ChangedTopic};
+use millrace_metadata::controller::topic_name::CONSUMER_OFFSETS;
 use millrace_metadata::mirrors::{Mirror, MirrorState, MirroredTopic};
 
 use super::changes::{in_parts, message, submit};
@@ -18,6 +20,8 @@ use crate::protocol::ErrorCode;
 
 const SETTINGS_RETRY_MS: u64 = 5_000;
 const LEADERS_INTERVAL_MS: u64 = 500;
+/// A broker of the source that takes longer for its metadata is probably gone.
+const SILENCE_MS: u64 = 5_000;
 /// Topics and ACLs change rarely, and their responses are large.
 const SURVEYS_PER_COMPARISON: i64 = 6;
 const PROBLEMS_MAX: usize = 20;
@@ -48,13 +52,24 @@ pub(super) async fn source_with(
     Ok(Source::new(env, settings, cluster_id))
 }
 
-/// Finds the leaders whenever a fetcher lacks one, even if a survey waits for a silent broker.
+/// Finds the leaders whenever a fetcher lacks one, and while a survey waits for a silent broker.
 pub(super) async fn watch_leaders(broker: &Broker, runner: &Runner, source: &Source) {
+    let (env, overdue_ms) = (broker.client.env(), source.settings.refresh_ms + SILENCE_MS);
     loop {
-        runner.find_leaders.wait().await;
+        let surveys = runner.surveys.get();
+        if !is_raised_within(env, &runner.find_leaders, overdue_ms).await
+            && surveys < runner.surveys.get()
+        {
+            continue;
+        }
+        let give_up = async {
+            sleep(env, SILENCE_MS).await;
+            source.prefer_next_broker();
+            runner.find_leaders.raise();
+        };
         // The next survey reports an error.
-        drop(find_leaders(broker, runner, source).await);
-        sleep(broker.client.env(), LEADERS_INTERVAL_MS).await;
+        race(async { drop(find_leaders(broker, runner, source).await) }, give_up).await;
+        sleep(env, LEADERS_INTERVAL_MS).await;
     }
 }
 
@@ -67,9 +82,13 @@ async fn find_leaders(
     let names =
         Vec::from_iter(MirroredTopic::of_mirror(&image.configs, &runner.name).map(|it| it.name));
     let view = Rc::new(source.view(Some(&names)).await?);
-    runner.view.replace(Rc::clone(&view));
+    // Epochs go back if that broker is isolated, but also after a restore of the source.
+    let outdated = view.outdated_by(&runner.view.borrow());
+    if source.confirms_leaders(&view, &outdated).await {
+        runner.view.replace(view);
+    }
     runner.reassign.raise();
-    Ok(view)
+    Ok(Rc::clone(&runner.view.borrow()))
 }
 
 pub(super) async fn run(broker: &Rc<Broker>, runner: &Runner, source: &Source) {
@@ -121,7 +140,10 @@ async fn measure_lags(broker: &Rc<Broker>, runner: &Runner, source: &Source, vie
     });
     for (partition, log, _) in logs {
         if let Some(Ok(end)) = ends.get(&named(&partition)) {
-            lags.entry(partition.id).or_default().update(*end, partition.copied(&log), asked_ms);
+            let lag = lags.entry(partition.id).or_default();
+            lag.update(*end, partition.copied(&log), asked_ms);
+            lag.overdue_ms =
+                asked_ms.saturating_add_unsigned(source.settings.refresh_ms + SILENCE_MS);
         }
     }
 }
@@ -143,9 +165,20 @@ async fn follow(broker: &Broker, runner: &Runner, source: &Source) -> Result<Vec
         view.topics.contains_key(it.name) && view.break_of(it.name, it.source_id()).is_none()
     });
     let (mut names, mut problems) = (BTreeSet::from_iter(intact.map(|it| it.name)), Vec::new());
-    for pattern in mirror.patterns().filter(|_| mirror.adds_topics()) {
+    let mut coordinators =
+        view.topics.get(CONSUMER_OFFSETS).into_iter().flat_map(|it| &it.partitions);
+    if coordinators.any(|it| it.leader_id < 0) {
+        problems.push(format!(
+            "groups may be missing: a partition of {CONSUMER_OFFSETS} has no leader in the source"
+        ));
+    }
+    let is_paused = !mirror.adds_topics() && links().any(|it| it.state() == MirrorState::Paused);
+    for pattern in mirror.patterns().filter(|_| !is_paused) {
         for topic in topics::select(&view, &name_pattern(pattern)?, &source.settings)? {
-            if image.topics.id_of(topic).is_none() {
+            let is_new = image.topics.id_of(topic).is_none();
+            if is_new && !mirror.adds_topics() {
+                problems.push(format!("cannot mirror topic {topic}: new topics are paused, so run --resume without --topics"));
+            } else if is_new {
                 names.insert(topic);
             } else if MirroredTopic::named(&image.configs, topic)
                 .is_none_or(|it| it.mirror() != name)

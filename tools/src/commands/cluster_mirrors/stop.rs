@@ -49,6 +49,9 @@ impl StopArgs {
     ) -> Result<ExitCode, CommandError> {
         let request = |action| Request { action, ..selection.clone() };
         let (survey, is_planned) = (request(Request::SURVEY), !selection.accepts_loss);
+        // These topics may have failed over.
+        let mut earlier = describe::ask(admin, selection)?.remove(0).topics;
+        earlier.retain(|_, topic| topic.is_stopped());
         if is_planned {
             let mut switch = Switch::new(self.quiet_ms, !self.ignore_groups);
             let unchanged = "nothing was changed (--accept-loss fails over without the source)";
@@ -85,7 +88,10 @@ impl StopArgs {
         describe::print(std::slice::from_ref(&status), out)?;
         if !is_planned {
             out.line("Whatever the source has from DESTINATION-OFFSET on is missing here, also parts of committed transactions.")?;
-        } else if status.partitions().any(|(_, it)| it.lag > 0 || !it.transactions.is_empty()) {
+        } else if status.partitions().any(|(topic, it)| {
+            !earlier.contains_key(topic.name.as_str())
+                && (it.lag > 0 || !it.transactions.is_empty())
+        }) {
             return invalid(
                 "the topics accept writes, but the source has further records: move its remaining producers",
             );

@@ -1,0 +1,66 @@
+"""Mirrors with many partitions, and in clusters with nodes that lack mirroring."""
+
+import contextlib
+
+from check import Context, check, expect
+from cluster import Cluster, CombinedCluster
+
+from . import cluster, confluent, memory, wire
+from .mirror import OPTIONS, SETTINGS, Mirror, node, records, write
+from .releases import BUILD_SECONDS, FIRST_WITH_QUORUM, program_of
+
+LONG = OPTIONS | {"long": True, "seconds": BUILD_SECONDS + 600}
+
+
+@check("mirroring: the copy of 10,000 partitions stays within the memory of other loads", **LONG)
+def many_partitions(context: Context) -> None:
+    topics, partitions, count = [f"topic-{number}" for number in range(10)], 1000, 20
+    batch = wire.batch([bytes(10_000)] * count)
+    with node(context, "source", memory.SETTINGS) as source, node(context, "copy", memory.SETTINGS) as copy:
+        for topic in topics:
+            confluent.create(source, topic, partitions)
+            with wire.Connection(source.port, seconds=120) as connection:
+                for partition in range(partitions):
+                    error, _ = wire.produced(connection.call(wire.PRODUCE, 3, wire.produce_body(topic, batch, partition)))
+                    expect(error == 0, f"error {error}")
+        mirror = Mirror(context, source, copy, {"mirror.refresh.interval.ms": 5000})
+        mirror.start()
+        mirror.command("--stop", "--timeout", 600_000, seconds=660)
+        ends = [it["destination_offset"] for it in mirror.describe()["partitions"]]
+        expect(ends == [count] * len(topics) * partitions, f"{len(ends)} partitions end at {set(ends)}")
+        peak = copy.rss_mib("VmHWM")
+        context.note(f"peak memory {peak} MiB, and {source.rss_mib('VmHWM')} MiB in the source")
+        expect(peak * memory.MIB <= memory.RSS_MAX, f"{peak} MiB of memory, limit {memory.RSS_MAX // memory.MIB} MiB")
+
+
+@check("mirroring: nodes of release 0.4 prevent a mirror, and serve its topics after it is deleted", **LONG)
+def earlier_release(context: Context) -> None:
+    with node(context, "source") as source, contextlib.ExitStack() as running:
+        with program_of(FIRST_WITH_QUORUM):
+            context.broker = copy = running.enter_context(CombinedCluster(context.work / "copy", SETTINGS))
+        mirror = Mirror(context, source, copy, {"mirror.replication.factor": 3})
+        confluent.create(source, "orders", 3)
+        write(source, "orders", 30, 3)
+        for member in copy.nodes:
+            mirror.expect_refusal("0.5", "--create", *mirror.configuration())
+            member.stop()
+            member.start()
+        mirror.start()
+        copied = mirror.await_copy("orders")
+        mirror.switch()
+        mirror.command("--delete")
+        for member in copy.nodes:
+            member.stop()
+            with program_of(FIRST_WITH_QUORUM, member.data):
+                member.start()
+            cluster.wait_in_sync(context, "release 0.4", 120)
+        expect(records(copy, "orders") == copied, "release 0.4 serves other records")
+        write(copy, "orders", 30, 3)
+        expect(len(records(copy, "orders")) == 60, "release 0.4 has dropped new records")
+
+
+@check("mirroring: a cluster with Kafka's controller refuses a mirror", **LONG | {"needs": cluster.NEEDS})
+def with_kafka(context: Context) -> None:
+    with node(context, "source") as source, Cluster(context.work / "copy", brokers=1, controllers=1, overrides=SETTINGS) as copy:
+        mirror = Mirror(context, source, copy)
+        mirror.expect_refusal("0.5", "--create", *mirror.configuration())

@@ -26,14 +26,17 @@ fn edited_copy_of_a_scenario_runs() {
     let directory = TempDir::new("scenario-copy");
     let text = include_str!("../../scenarios/keyed-small.toml");
     let text = text.replace("producers = 8", "producers = 3").replace("\"50k\"", "\"1K\"");
+    // The stub answers only the first partition of a request.
+    let text = text.replace("request_partitions = 48", "request_partitions = 1");
     let file = save(&directory, "mine.toml", &utf16(&text));
     for (name, start) in [("a", &["scenario", &file][..]), ("b", &["run", "--workload", &file])] {
         let out = format!("{}/{name}", directory.as_str());
         let target = ["--bootstrap", &stub.address, "--partitions", "6", "--out", &out];
         run_expecting(0, &[start, &target, &SHORT_RUN].concat());
-        let workload = &support::read_result(Path::new(&out))["workload"];
-        assert_eq!(workload["producers"], 3);
-        assert_eq!(workload["keys"], "zipf:100000:1.1");
+        let result = support::read_result(Path::new(&out));
+        assert_eq!(result["errors"], 0);
+        assert_eq!(result["workload"]["producers"], 3);
+        assert_eq!(result["workload"]["keys"], "zipf:100000:1.1");
     }
 }
 

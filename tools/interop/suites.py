@@ -52,9 +52,10 @@ LONG_PARTS = {
     "old-releases": "(releases|WAL directories): .*dc4b4bf",
     "releases": "releases: (?!.*dc4b4bf)",
     "crates": "packages: cargo package",
-    "installs": "packages: (cargo install|an installed)",
+    "installs": "installs:|packages: an installed",
     "packages-x86_64": "packages: .* on x86_64",
     "packages-aarch64": "packages: .* on aarch64",
+    "machines": "machines:",
 }
 PARTS = [*GATE_PARTS, *LONG_PARTS]
 

@@ -206,20 +206,6 @@ def verified_crates(context):
     expect(len(cargo_package(context, seconds=HOURS)) >= 5, "crates are missing")
 
 
-@check("packages: cargo install --git", needs=("kcat",), long=True, seconds=HOURS, **ONLY)
-def cargo_install(context):
-    with tempfile.TemporaryDirectory() as directory:
-        # A repository of the files as they are now, because the checkout may have changes or no history.
-        source, prefix = Path(directory, "source"), Path(directory, "prefix")
-        run(["git", "init", "--quiet", source])
-        git = ["git", "-C", ROOT, "--git-dir", source / ".git", "--work-tree", ROOT, "-c", "user.name=check", "-c", "user.email="]
-        run([*git, "add", "--all"])
-        run([*git, "commit", "--quiet", "--no-gpg-sign", "--message", "check"])
-        run(["cargo", "install", "--locked", "--debug", "--git", source.as_uri(), "--root", prefix, "--target-dir", context.work / "target",
-             *PROGRAMS], seconds=HOURS, env=QUICK_BUILD)
-        expect_working_prefix(context, prefix)
-
-
 @check("packages: an installed millrace-bench starts clusters", needs=("jars",), long=True, seconds=600, **ONLY)
 def bench_clusters(context):
     provision.package("mvn", "maven")
@@ -255,11 +241,16 @@ def expect_trained(context: Context, program: Path) -> None:
         expect(0 < costs[name].instructions <= budget, f"{name} may take {budget} instructions: {costs}")
 
 
-def release(architecture: str, context: Context) -> None:
+def release_packages(context: Context, architecture: str) -> Path:
     output = Path(os.environ.get("INTEROP_DIST", context.work / "dist")).resolve()
     if "INTEROP_DIST" not in os.environ:
         run([BUILD, "--arch", architecture, "--output", output], seconds=2 * HOURS, env=USER_ENVIRONMENT)
     expect_checksums(output)
+    return output
+
+
+def release(architecture: str, context: Context) -> None:
+    output = release_packages(context, architecture)
     with tempfile.TemporaryDirectory() as directory:
         prefix = unpack(only_file(output, f"millrace-*-linux-{architecture}.tar.gz"), directory)
         expect(" main\n" in run(["nm", prefix / "bin/millrace"])[0], "the broker has no symbols for backtraces")

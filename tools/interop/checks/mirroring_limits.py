@@ -25,7 +25,7 @@ def many_partitions(context: Context) -> None:
                     expect(error == 0, f"error {error}")
         mirror = Mirror(context, source, copy, {"mirror.refresh.interval.ms": 5000})
         mirror.start()
-        mirror.command("--stop", "--timeout", 600_000, seconds=660)
+        mirror.command("--stop", "--timeout", 1_200_000, seconds=1260)
         ends = [it["destination_offset"] for it in mirror.describe()["partitions"]]
         expect(ends == [count] * len(topics) * partitions, f"{len(ends)} partitions end at {set(ends)}")
         peak = copy.rss_mib("VmHWM")

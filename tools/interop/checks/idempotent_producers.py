@@ -11,6 +11,8 @@ from client import SMALL_JVM
 from . import confluent
 
 VERIFIABLE = "org.apache.kafka.tools.VerifiableProducer"
+# SIGTERM closes the producer from another thread, so the client itself can refuse the last record.
+CLOSED = ("Producer closed while send in progress", "Cannot perform operation after producer has been closed")
 # With its default settings, VerifiableProducer would fail during the first restart.
 PRODUCER_CONFIG = """\
 enable.idempotence=true
@@ -76,7 +78,9 @@ class JavaProducer:
         code = self.client.stop(signal.SIGTERM)
         expect(code in (0, 143), f"java: exit code {code}; {self.client.output_tail()}")
         events = [json.loads(line) for line in self.client.lines() if line.startswith("{")]
-        failed = [event for event in events if event["name"] == "producer_send_error"]
+        last = max((int(event["value"]) for event in events if "value" in event), default=0)
+        failed = [event for event in events if event["name"] == "producer_send_error"
+                  and not (int(event["value"]) == last and event["message"] in CLOSED)]
         expect(not failed, f"java: {len(failed)} sends failed, the first: {failed[:1]}")
         self.acked = {int(event["value"]): (event["partition"], event["offset"])
                       for event in events if event["name"] == "producer_send_success"}

@@ -55,7 +55,6 @@ LONG_PARTS = {
     "installs": "installs:|packages: an installed",
     "packages-x86_64": "packages: .* on x86_64",
     "packages-aarch64": "packages: .* on aarch64",
-    "machines": "machines:",
 }
 PARTS = [*GATE_PARTS, *LONG_PARTS]
 

@@ -2,6 +2,7 @@
 
 import hashlib
 import os
+import platform
 import shutil
 import subprocess
 import sys
@@ -32,6 +33,7 @@ SECCOMP_PROFILE = Path("/usr/share/containers/seccomp.json")
 HELM = CACHE / "helm" / "bin" / "helm"
 WEED = CACHE / "seaweedfs" / "bin" / "weed"
 KUBERNETES = CACHE / "kubernetes"
+KUBERNETES_NODE, CONTAINERD, DEBIAN = CACHE / "kubernetes-node", CACHE / "containerd", CACHE / "debian"
 CUSTOM_RESOURCES = CACHE / "custom-resources"
 RDKAFKA_BINARY = ROOT / "target" / "checked" / "rdkafka_application"
 
@@ -254,28 +256,26 @@ def go():
     once(GO_PROGRAMS, digest(*sorted(GO_SOURCES.rglob("*.*"))), build)
 
 
+def unpack(directory: Path, *names: str) -> None:
+    """Unpacks Debian's packages without installing them, which would start their services."""
+    download = ["apt-get", "download", "-q", *names]
+    try:
+        run(download, cwd=directory)
+    except Missing:
+        run(["apt-get", "update", "-q"])
+        run(download, cwd=directory)
+    for archive in directory.glob("*.deb"):
+        run(["dpkg-deb", "--extract", archive, directory])
+        archive.unlink()
+
+
 def prometheus():
-    """Prometheus and promtool. The package is unpacked but not installed, because its installation starts a service."""
-
-    def build():
-        remedy = "prometheus is missing: install it (Debian: apt-get install prometheus)"
-        if not shutil.which("apt-get"):
-            raise Missing(remedy)
-        download = ["apt-get", "download", "-q", "prometheus"]
-        try:
-            try:
-                run(download, cwd=PROMETHEUS)
-            except Missing:
-                run(["apt-get", "update", "-q"])
-                run(download, cwd=PROMETHEUS)
-            for archive in PROMETHEUS.glob("prometheus_*.deb"):
-                run(["dpkg-deb", "--extract", archive, PROMETHEUS])
-                archive.unlink()
-        except Missing as error:
-            raise Missing(f"{remedy}; {error}") from error
-
+    """Prometheus and promtool."""
     if not all(map(shutil.which, ("prometheus", "promtool"))):
-        once(PROMETHEUS, "1", build)
+        try:
+            once(PROMETHEUS, "1", lambda: unpack(PROMETHEUS, "prometheus"))
+        except Missing as error:
+            raise Missing(f"prometheus is missing: install it (Debian: apt-get install prometheus); {error}") from error
 
 
 def prometheus_command(name):
@@ -300,6 +300,23 @@ def kubernetes():
     """The API server of Kubernetes with its database, and bubblewrap, which runs the containers of pods."""
     packages = ["kubernetes-server=1.34.3", "etcd", "bubblewrap"]
     once(KUBERNETES, " ".join(packages), lambda: conda(KUBERNETES, *packages))
+
+
+def kubernetes_node() -> None:
+    """The programs that the kubelet needs to run pods, and kubectl."""
+    package("iptables", "iptables")
+    packages = ["kubernetes-client=1.34.3", "coredns"]
+    once(KUBERNETES_NODE, " ".join(packages), lambda: conda(KUBERNETES_NODE, *packages))
+    once(CONTAINERD, "1", lambda: unpack(CONTAINERD, "containerd", "containernetworking-plugins"))
+
+
+def debian() -> None:
+    """A minimal system with systemd. It has the release of this machine, for whose C library the programs are built."""
+    overlay()
+    package("debootstrap", "debootstrap")
+    suite = platform.freedesktop_os_release()["VERSION_CODENAME"]
+    once(DEBIAN, suite, lambda: run(["unshare", "--mount", "debootstrap", "--variant=minbase",
+                                     "--include=systemd-sysv,systemd-container,dbus", suite, DEBIAN]))
 
 
 def custom_resources():
@@ -408,7 +425,7 @@ PARTS = {"containers": containers, "helm": helm, "kubernetes": kubernetes, "over
          "kafkajs": kafkajs, "rdkafka": rdkafka, "chromium": chromium, "prometheus": prometheus, "applications": applications,
          "go": go, "kerberos": kerberos, "memory": lambda: cgroup("memory"),
          "custom-resources": custom_resources, "openssl": lambda: package("openssl", "openssl"),
-         "valgrind": lambda: package("valgrind", "valgrind")}
+         "valgrind": lambda: package("valgrind", "valgrind"), "debian": debian, "kubernetes-node": kubernetes_node}
 
 
 def provide(names, may_skip=False):
@@ -434,6 +451,6 @@ def provide(names, may_skip=False):
 if __name__ == "__main__":
     if sys.argv[1:2] == ["--for-the-gate"]:
         # `run.py` repeats what fails, and reports it. It also provides what only long checks need.
-        provide(set(sys.argv[2:] or PARTS) - {"rdkafka", "go"})
+        provide(set(sys.argv[2:] or PARTS) - {"rdkafka", "go", "debian", "kubernetes-node"})
     else:
         sys.exit(1 if any(provide(sys.argv[1:] or list(PARTS))) else 0)

@@ -46,7 +46,7 @@ broker:
     className: ""
   # A second volume for the write-ahead log (millrace.wal.dirs), with at least 256 MiB for each shard. Choose it at the installation.
   # walStorage: {size: 4Gi, className: ""}
-  # RuntimeDefault denies io_uring, so the broker uses epoll. A Localhost profile can allow it.
+  # RuntimeDefault usually denies io_uring, so the broker uses epoll. A Localhost profile can allow it.
   seccompProfile: {type: RuntimeDefault}
   # With OnDelete, you restart each pod yourself.
   updateStrategy: RollingUpdate

@@ -19,6 +19,7 @@ from check import Failed
 from network import Network
 
 PROGRAMS = provision.KUBERNETES / "bin"
+SERVICES = "10.96.0.0/24"
 # An object of the API, or a part of one.
 Object = dict[str, Any]
 
@@ -32,16 +33,20 @@ def helm(work: Path, *arguments: str | Path, code: int = 0) -> tuple[str, str]:
 class ControlPlane:
     """etcd, the API server and the controller manager, with their files in `work`. It moves this process to the network of the pods."""
 
+    API_FLAGS: tuple[str, ...] = ("--endpoint-reconciler-type=none", "--disable-admission-plugins=ServiceAccount")
+    CONTROLLER_FLAGS = ("--controllers=statefulset,job,root-ca-cert-publisher",)
+
     def __init__(self, work: Path) -> None:
         self.work, self.token, self.network = work, secrets.token_hex(), Network()
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
+        self.environment: dict[str, str] = {}
         self.port, self.etcd_port, self.peer_port = kafka_node.free_ports(3)
         self.certificate = work / "certificates" / "apiserver.crt"
 
-    def launch(self, name: str, *arguments: str) -> None:
-        with open(self.work / f"{name}.log", "wb") as log:
-            self.processes[name] = subprocess.Popen([PROGRAMS / name, *arguments], stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-                                                    cwd=self.work, env={})
+    def launch(self, program: Path, *arguments: str) -> None:
+        with open(self.work / f"{program.name}.log", "wb") as log:
+            self.processes[program.name] = subprocess.Popen([program, *arguments], stdin=subprocess.DEVNULL, stdout=log, stderr=log,
+                                                            cwd=self.work, env=self.environment)
 
     def __enter__(self) -> Self:
         self.work.mkdir(parents=True, exist_ok=True)
@@ -54,20 +59,20 @@ class ControlPlane:
             "contexts": [{"name": "check", "context": {"cluster": "check", "user": "admin"}}]}))
         etcd = f"http://127.0.0.1:{self.etcd_port}"
         peer = f"http://127.0.0.1:{self.peer_port}"
-        self.launch("etcd", f"--listen-client-urls={etcd}", f"--advertise-client-urls={etcd}", f"--listen-peer-urls={peer}",
+        self.launch(PROGRAMS / "etcd", f"--listen-client-urls={etcd}", f"--advertise-client-urls={etcd}", f"--listen-peer-urls={peer}",
                     f"--initial-advertise-peer-urls={peer}", f"--initial-cluster=default={peer}", "--unsafe-no-fsync",
                     "--heartbeat-interval=10", "--election-timeout=100")
         client.run(["openssl", "genrsa", "-out", self.work / "accounts.key", "2048"])
-        self.launch("kube-apiserver", f"--etcd-servers={etcd}", f"--bind-address={Network.CLIENTS}",
+        self.launch(PROGRAMS / "kube-apiserver", f"--etcd-servers={etcd}", f"--bind-address={Network.CLIENTS}",
                     f"--advertise-address={Network.CLIENTS}", "--authorization-mode=RBAC",
                     # Kubernetes 1.35 has this by default.
                     "--feature-gates=PodTopologyLabelsAdmission=true",
-                    f"--secure-port={self.port}", "--endpoint-reconciler-type=none", "--cert-dir=certificates",
+                    f"--secure-port={self.port}", "--cert-dir=certificates",
                     "--token-auth-file=tokens.csv", "--service-account-issuer=check", "--service-account-key-file=accounts.key",
-                    "--service-account-signing-key-file=accounts.key", "--service-cluster-ip-range=10.96.0.0/24",
-                    "--disable-admission-plugins=ServiceAccount", "--enable-priority-and-fairness=false")
+                    "--service-account-signing-key-file=accounts.key", f"--service-cluster-ip-range={SERVICES}",
+                    "--enable-priority-and-fairness=false", *self.API_FLAGS)
         self.wait_until_ready()
-        self.launch("kube-controller-manager", "--kubeconfig=kubeconfig", "--controllers=statefulset,job,root-ca-cert-publisher",
+        self.launch(PROGRAMS / "kube-controller-manager", "--kubeconfig=kubeconfig", *self.CONTROLLER_FLAGS,
                     f"--root-ca-file={self.certificate}", "--leader-elect=false", "--secure-port=0")
         return self
 
@@ -76,10 +81,13 @@ class ControlPlane:
             with contextlib.suppress(OSError):
                 if self.request("/readyz")[0] == 200:
                     return
-            for name, process in self.processes.items():
-                if process.poll() is not None:
-                    raise Failed(f"{name} exited:\n{(self.work / f'{name}.log').read_text()[-1500:]}")
+            self.expect_running()
             time.sleep(0.1)
+
+    def expect_running(self) -> None:
+        for name, process in self.processes.items():
+            if process.poll() is not None:
+                raise Failed(f"{name} exited:\n{(self.work / f'{name}.log').read_text()[-1500:]}")
 
     def __exit__(self, *_: object) -> None:
         for process in self.processes.values():

@@ -1,14 +1,16 @@
 """A release of the Helm chart in a namespace of its own, and clients for it."""
 
+import abc
 import base64
 import json
 import re
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 import provision
 from check import expect
 from client import run
-from control_plane import Object, helm
+from control_plane import ControlPlane, Object, helm
 from kubelet import Kubelet
 from pods import Pod, sandbox
 
@@ -20,20 +22,20 @@ NAME = "demo-millrace"
 
 
 class Release:
-    """The namespace enforces the "restricted" standard. Its pods run only if `runs` is true."""
+    """The objects of a release. The namespace enforces the "restricted" standard."""
 
-    def __init__(self, kubelet: Kubelet, namespace: str, runs: bool = True) -> None:
-        self.kubelet, self.plane, self.namespace, self.notes = kubelet, kubelet.plane, namespace, ""
+    FLAGS: tuple[str, ...] = (IMAGE,)
+
+    def __init__(self, plane: ControlPlane, namespace: str) -> None:
+        self.plane, self.namespace, self.notes = plane, namespace, ""
         labels = {f"pod-security.kubernetes.io/{mode}": "restricted" for mode in ("enforce", "warn")}
         self.plane.send("/api/v1/namespaces", {"metadata": {"name": namespace, "labels": labels}})
-        if runs:
-            kubelet.namespaces.add(namespace)
 
     def apply(self, *flags: str, values: Object | None = None, chart: Path = CHART, code: int = 0) -> str:
         """Installs or upgrades the release. Returns the error."""
         file = self.plane.work / f"{self.namespace}.json"
         file.write_text(json.dumps(values or {}))
-        notes, error = helm(self.plane.work, "upgrade", "--install", "demo", chart, f"--namespace={self.namespace}", IMAGE,
+        notes, error = helm(self.plane.work, "upgrade", "--install", "demo", chart, f"--namespace={self.namespace}", *self.FLAGS,
                             f"--values={file}", *flags, code=code)
         expect(code or not error, f"Helm printed warnings:\n{error}")
         self.notes = notes or self.notes
@@ -48,14 +50,20 @@ class Release:
     def stateful_sets(self) -> dict[str, Object]:
         return self.plane.objects(self.namespace, "statefulsets", "apis/apps/v1")
 
-    def pod(self, suffix: str | int) -> Pod:
-        key = self.namespace, f"{NAME}-{suffix}"
-        self.kubelet.until(lambda: key in self.kubelet.pods, f"there is no pod {key[1]}")
-        return self.kubelet.pods[key]
 
-    def job_log(self) -> str:
-        """The output of the last Job."""
-        return [pod for pod in self.kubelet.pods.values() if pod.namespace == self.namespace and "provisioning" in pod.name][-1].log.read_text()
+class ServingRelease(Release, abc.ABC):
+    """A release whose pods run."""
+
+    # The start of a command line that lets a program resolve the names of pods.
+    resolver: Sequence[str | Path] = ()
+
+    @abc.abstractmethod
+    def until(self, condition: Callable[[], object], text: str) -> None:
+        """Waits for a condition, unless a pod fails."""
+
+    @abc.abstractmethod
+    def execute(self, *command: str) -> str:
+        """Runs a command in the first broker, like `kubectl exec`. Returns its output."""
 
     def wait_until_ready(self) -> None:
         """Waits until all pods have the current template and are ready."""
@@ -64,7 +72,7 @@ class Release:
             return (status.get("observedGeneration") == it["metadata"]["generation"] and
                     status.get("updatedReplicas") == status.get("readyReplicas") == it["spec"]["replicas"])
 
-        self.kubelet.until(lambda: all(map(is_ready, self.stateful_sets().values())), f"the pods in {self.namespace} are not ready")
+        self.until(lambda: all(map(is_ready, self.stateful_sets().values())), f"the pods in {self.namespace} are not ready")
 
     @property
     def bootstrap(self) -> str:
@@ -72,20 +80,44 @@ class Release:
 
     def kcat(self, *arguments: str, stdin: str | None = None) -> str:
         """Runs kcat like a pod, with the address from the notes of the chart."""
-        return run([*sandbox(self.kubelet.hosts), "kcat", "-b", self.bootstrap, "-t", "orders", *arguments], stdin=stdin, seconds=90)[0]
+        return run([*self.resolver, "kcat", "-b", self.bootstrap, "-m", "60", "-t", "orders", *arguments], stdin=stdin, seconds=90)[0]
 
     def tool(self, command: str, *arguments: str) -> str:
-        """Runs one of our commands as `kubectl exec` would in the first broker."""
-        pod = self.pod(0)
-        output = pod.directory / "tmp" / "output"
-        line = ["millrace-tools", command, "--bootstrap-server", self.bootstrap, "--command-config", "/mnt/shared/config/client.properties"]
-        code = pod.launch(pod.container, ["sh", "-c", '"$@" >/tmp/output 2>&1', "sh", *line, *arguments]).wait()
-        expect(code == 0, f"{command}: {output.read_text()}")
-        return output.read_text()
+        """Runs one of our commands in the first broker."""
+        return self.execute("millrace-tools", *command.split(), "--bootstrap-server", self.bootstrap,
+                            "--command-config", "/mnt/shared/config/client.properties", *arguments)
 
     def expect_racks(self, *zones: str) -> None:
         found = re.findall(r"id: (\d+) rack: (\S+)", self.tool("broker-api-versions"))
         expect([rack for _, rack in sorted(found)] == list(zones), f"the brokers have the racks {found}")
+
+
+class ImitatedRelease(ServingRelease):
+    """A release whose pods the imitated `Kubelet` runs."""
+
+    def __init__(self, kubelet: Kubelet, namespace: str) -> None:
+        super().__init__(kubelet.plane, namespace)
+        self.kubelet, self.resolver = kubelet, sandbox(kubelet.hosts)
+        kubelet.namespaces.add(namespace)
+
+    def until(self, condition: Callable[[], object], text: str) -> None:
+        self.kubelet.until(condition, text)
+
+    def execute(self, *command: str) -> str:
+        pod = self.pod(0)
+        output = pod.directory / "tmp" / "output"
+        code = pod.launch(pod.container, ["sh", "-c", '"$@" >/tmp/output 2>&1', "sh", *command]).wait()
+        expect(code == 0, f"{command}: {output.read_text()}")
+        return output.read_text()
+
+    def pod(self, suffix: str | int) -> Pod:
+        key = self.namespace, f"{NAME}-{suffix}"
+        self.until(lambda: key in self.kubelet.pods, f"there is no pod {key[1]}")
+        return self.kubelet.pods[key]
+
+    def job_log(self) -> str:
+        """The output of the last Job."""
+        return [pod for pod in self.kubelet.pods.values() if pod.namespace == self.namespace and "provisioning" in pod.name][-1].log.read_text()
 
 
 def expect_records(found: str, wanted: list[str]) -> None:

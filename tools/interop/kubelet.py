@@ -24,10 +24,8 @@ class Kubelet:
     def __init__(self, plane: ControlPlane, binary: Path) -> None:
         self.plane, self.binary = plane, Path(binary)
         self.namespaces: set[str] = set()
-        # Pods with these names do not start, and are killed if they run.
+        # Pods with these names do not start.
         self.held: set[str] = set()
-        # Called between the preStop hook and SIGTERM.
-        self.before_stop: Callable[[Pod], None] = lambda pod: None
         self.pods: dict[tuple[str, str], Pod] = {}
         self.deleted: set[str] = set()
         self.failures: list[str] = []
@@ -148,16 +146,12 @@ class Kubelet:
     def run_node(self, pod: Pod) -> None:
         was_ready, is_started = None, False
         while pod.object["metadata"]["uid"] not in self.deleted and not self.ended.wait(0.2):
-            if pod.name in self.held:
-                if pod.is_running():
-                    pod.stop(signal.SIGKILL)
-                is_started = False
-            elif not is_started:
+            if is_started:
+                expect(pod.is_running(), pod.failure("it has exited"))
+            elif pod.name not in self.held:
                 self.publish(pod)
                 self.start(pod)
                 is_started = True
-            else:
-                expect(pod.is_running(), pod.failure("it has exited"))
             is_ready = is_started and all(map(pod.passes, ("startupProbe", "livenessProbe", "readinessProbe")))
             if is_ready != was_ready:
                 self.report(pod, is_ready)
@@ -181,7 +175,6 @@ class Kubelet:
                 pod.stop(signal.SIGKILL)
                 return
             expect(pod.hook.returncode == 0, pod.failure("its preStop hook has failed"))
-        self.before_stop(pod)
         # A JVM exits with 143 after SIGTERM.
         code = pod.stop()
         expect(code == (143 if pod.container["command"][0] == "java" else 0), pod.failure(f"exit code {code} after SIGTERM"))

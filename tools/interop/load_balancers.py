@@ -2,9 +2,13 @@
 
 import relay
 from check import expect
-from control_plane import Object
+from control_plane import ControlPlane, Object
 from kubelet import NODES, Kubelet
 from loop_disk import run
+
+
+def assign_address(plane: ControlPlane, namespace: str, service: str, host: str) -> None:
+    plane.send(f"/api/v1/namespaces/{namespace}/services/{service}/status", {"status": {"loadBalancer": {"ingress": [{"ip": host}]}}}, "PATCH")
 
 
 def expose(kubelet: Kubelet, namespace: str) -> list[tuple[str, int]]:
@@ -18,8 +22,7 @@ def expose(kubelet: Kubelet, namespace: str) -> list[tuple[str, int]]:
         else:
             host = f"10.9.0.{220 + index}"
             run("ip", "address", "add", f"{host}/24", "dev", "bridge")
-            kubelet.plane.send(f"/api/v1/namespaces/{namespace}/services/{service['metadata']['name']}/status",
-                               {"status": {"loadBalancer": {"ingress": [{"ip": host}]}}}, "PATCH")
+            assign_address(kubelet.plane, namespace, service["metadata"]["name"], host)
             addresses = [(host, port["port"])]
         target = target_of(kubelet, service)
         for address in addresses:

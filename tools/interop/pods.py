@@ -4,7 +4,6 @@ The programs of this machine stand for the images, and a hosts file for the clus
 network policies are not applied.
 """
 
-import base64
 import contextlib
 import functools
 import http.client
@@ -37,6 +36,18 @@ def kill(container: subprocess.Popen[bytes], number: signal.Signals) -> None:
         os.kill(int(Path(f"/proc/{container.pid}/task/{container.pid}/children").read_text()), number)
 
 
+def http_get(address: str, port: int, path: str, scheme: str = "HTTP") -> tuple[int, str]:
+    """Returns the status and the body of a response. Like the kubelet, it does not verify certificates."""
+    with contextlib.closing(http.client.HTTPConnection(address, port, timeout=20)) as connection:
+        if scheme == "HTTPS":
+            tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+            tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
+            connection.sock = tls.wrap_socket(socket.create_connection((address, port), 20))
+        connection.request("GET", path)
+        response = connection.getresponse()
+        return response.status, response.read().decode()
+
+
 class Pod:
     """A pod with one container. Its claims and its log are those of earlier pods with its name."""
 
@@ -65,28 +76,17 @@ class Pod:
                 (path / "lost+found").mkdir(parents=True)
                 os.chown(path, 0, self.spec["securityContext"]["fsGroup"])
                 path.chmod(0o2775)
-        self.update_volumes()
-
-    def update_volumes(self) -> None:
-        """Replaces the files that come from objects of the API."""
-        for volume in self.spec["volumes"]:
             [(kind, options)] = (item for item in volume.items() if item[0] != "name")
             for source in options["sources"] if kind == "projected" else [volume]:
                 for name, content in self.files(source).items():
-                    new = self.directory / volume["name"] / ".new"
-                    new.write_bytes(content)
-                    os.chown(new, 0, self.spec["securityContext"]["fsGroup"])
-                    new.chmod(options["defaultMode"])
-                    new.rename(new.with_name(name))
+                    (path / name).write_bytes(content)
+                    os.chown(path / name, 0, self.spec["securityContext"]["fsGroup"])
+                    (path / name).chmod(options["defaultMode"])
 
     def files(self, source: Object) -> dict[str, bytes]:
         namespace = f"/api/v1/namespaces/{self.namespace}"
         if options := source.get("configMap"):
             return {key: text.encode() for key, text in self.plane.send(f"{namespace}/configmaps/{options['name']}")["data"].items()}
-        if options := source.get("secret"):
-            data = self.plane.send(f"{namespace}/secrets/{options.get('name') or options['secretName']}")["data"]
-            items = options.get("items", [{"key": key, "path": key} for key in data])
-            return {item["path"]: base64.b64decode(data[item["key"]]) for item in items}
         if options := source.get("serviceAccountToken"):
             answer = self.plane.send(f"{namespace}/serviceaccounts/{self.spec['serviceAccountName']}/token", {"spec": {}})
             return {options["path"]: answer["status"]["token"].encode()}
@@ -136,24 +136,12 @@ class Pod:
     def port(self, name: str) -> int:
         return next(port["containerPort"] for port in self.container["ports"] if port["name"] == name)
 
-    def get(self, port: int, path: str) -> tuple[int, str]:
-        """Returns the status and the body of a response to another machine."""
-        with contextlib.closing(http.client.HTTPConnection(self.address, port, timeout=20)) as connection:
-            if self.container["livenessProbe"].get("httpGet", {}).get("scheme") == "HTTPS":
-                # The kubelet does not verify certificates.
-                tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-                tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
-                connection.sock = tls.wrap_socket(socket.create_connection((self.address, port), 20))
-            connection.request("GET", path)
-            response = connection.getresponse()
-            return response.status, response.read().decode()
-
     def passes(self, name: str) -> bool:
         """Returns whether a probe of the container succeeds."""
         probe = self.container[name]
         try:
             if "httpGet" in probe:
-                return self.get(self.port(probe["httpGet"]["port"]), probe["httpGet"]["path"])[0] == 200
+                return http_get(self.address, self.port(probe["httpGet"]["port"]), probe["httpGet"]["path"])[0] == 200
             socket.create_connection((self.address, self.port(probe["tcpSocket"]["port"])), 20).close()
             return True
         except OSError:

@@ -49,6 +49,7 @@ LONG_PARTS = {
     "tiering": "tiered ",
     "kubernetes": "chart:|image:",
     # The checks of these parts compile earlier releases, or the project.
+    "kubernetes-upgrades": "chart upgrades:",
     "systemd": "systemd:",
     "old-releases": "(releases|WAL directories): .*dc4b4bf",
     "releases": "releases: (?!.*dc4b4bf)",

@@ -26,7 +26,7 @@ from . import health_command, migrate_check  # noqa: F401
 from . import health_agreement, health_logins, troubleshooting  # noqa: F401
 from . import troubleshooting_clients, troubleshooting_clusters, troubleshooting_disks, troubleshooting_start  # noqa: F401
 from . import share_cluster, share_groups, share_leaders, share_migration, share_recovery  # noqa: F401
-from . import quarantine, systemd  # noqa: F401
+from . import chart_kafka, chart_secured, chart_upgrades, quarantine, systemd  # noqa: F401
 from . import console_relay  # noqa: F401
 from . import console_failures, console_groups  # noqa: F401
 from . import console_access, console_session  # noqa: F401

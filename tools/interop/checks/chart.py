@@ -4,13 +4,16 @@ import json
 import re
 import shutil
 
-import provision
 from check import FRESH, Context, check, expect
 from client import run
 from control_plane import ControlPlane, Object
-from helm_release import CHART, CLUSTER, KAFKA, NAME, Release, expect_records
+from helm_release import CHART, CLUSTER, KAFKA, NAME, ImitatedRelease, Release, expect_records
 from kubelet import NODES, Kubelet
 from load_balancers import expose
+from pods import http_get
+
+from .confluent import until
+from .released_packages import chart_of
 
 NEEDS = ("helm", "kubernetes", "network", "kcat")
 OPTIONS = {"stage": FRESH, "targets": ("millrace",)}
@@ -41,11 +44,11 @@ EARLIER_CHARTS = ("9c65348b", "cab35002", "f3ecabbc")
        **OPTIONS)
 def small_releases(context: Context) -> None:
     with ControlPlane(context.work) as plane, Kubelet(plane, context.target.binary) as kubelet:
-        expect_all_options(Release(kubelet, "options", runs=False))
-        expect_stable_kinds(Release(kubelet, "kinds", runs=False))
-        expect_single_node(Release(kubelet, "single"))
+        expect_all_options(Release(plane, "options"))
+        expect_stable_kinds(Release(plane, "kinds"))
+        expect_single_node(ImitatedRelease(kubelet, "single"))
         kubelet.namespaces.clear()
-        expect_two_brokers(Release(kubelet, "two"))
+        expect_two_brokers(ImitatedRelease(kubelet, "two"))
 
 
 def expect_all_options(release: Release) -> None:
@@ -54,7 +57,7 @@ def expect_all_options(release: Release) -> None:
                                  {"metadata": {"name": "lax"}, "spec": {"containers": [{"name": "lax", "image": "millrace"}]}})
     expect(status == 403 and "violates PodSecurity" in text, f"the standard is not enforced: {text}")
     release.apply(CLUSTER, values=ALL_OPTIONS)
-    release.kubelet.until(lambda: len(plane.objects(namespace, "pods")) == 6, "Kubernetes does not admit the pods")
+    until(lambda: len(plane.objects(namespace, "pods")) == 6, "Kubernetes does not admit the pods", 240)
     for pod in plane.objects(namespace, "pods").values():
         spec, labels = pod["spec"], pod["metadata"]["labels"]
         found = (labels["owner"], labels["tier"], pod["metadata"]["annotations"]["note"], spec["priorityClassName"],
@@ -94,7 +97,7 @@ def expect_stable_kinds(release: Release) -> None:
     expect("controller.kind must stay millrace" in error, error)
 
 
-def expect_single_node(release: Release) -> None:
+def expect_single_node(release: ImitatedRelease) -> None:
     """Its node port comes from the API server, and its rack from the downward API."""
     values = {"externalAccess": {"enabled": True, "type": "NodePort", "allowInsecure": True},
               "rackAwareness": {"enabled": True, "source": "pod"}}
@@ -103,7 +106,7 @@ def expect_single_node(release: Release) -> None:
     release.expect_racks("zone-a")
     release.kcat("-P", "-X", "transactional.id=single", stdin="first\n")
     pod = release.pod(0)
-    status, metrics = pod.get(int(pod.object["metadata"]["annotations"]["prometheus.io/port"]), "/metrics")
+    status, metrics = http_get(pod.address, int(pod.object["metadata"]["annotations"]["prometheus.io/port"]), "/metrics")
     expect(status == 200 and 'topic="orders"' in metrics, f"/metrics: {status} {metrics[:300]}")
     error = release.apply("--set=controller.replicas=5", code=1)
     expect("controller.replicas must stay 0" in error, error)
@@ -119,7 +122,6 @@ def expect_single_node(release: Release) -> None:
 
 
 def expect_external_clients(addresses: list[tuple[str, int]], record: str) -> None:
-    """This process cannot resolve the names of pods."""
     wanted = [f"{host}:{port}" for host, port in addresses]
     kcat = ["kcat", "-b", wanted[0], "-t", "orders"]
     found = sorted(broker["name"] for broker in json.loads(run([*kcat, "-L", "-J", "-m", "60"], seconds=90)[0])["brokers"])
@@ -127,13 +129,13 @@ def expect_external_clients(addresses: list[tuple[str, int]], record: str) -> No
     run([*kcat, "-P"], stdin=f"{record}\n", seconds=90)
 
 
-def expect_two_brokers(release: Release) -> None:
+def expect_two_brokers(release: ImitatedRelease) -> None:
     """Their load balancers and racks come from the API server."""
     values = {"broker": {"replicas": 2, "minReadySeconds": 0}, "controller": {"replicas": 1},
               "externalAccess": {"enabled": True, "allowInsecure": True}, "rackAwareness": {"enabled": True}}
     release.apply(values=values)
     pod = release.pod(0)
-    release.kubelet.until(lambda: "has no load balancer yet" in pod.log.read_text(), "the broker does not wait for its address")
+    release.until(lambda: "has no load balancer yet" in pod.log.read_text(), "the broker does not wait for its address")
     addresses = expose(release.kubelet, release.namespace)
 
     def declare(partitions: int, retention: int, code: int = 0) -> str:
@@ -160,16 +162,15 @@ def expect_two_brokers(release: Release) -> None:
 def upgrades(context: Context) -> None:
     with ControlPlane(context.work) as plane, Kubelet(plane, context.target.binary) as kubelet:
         for commit in EARLIER_CHARTS:
-            archive = context.work / f"{commit}.tgz"
-            run(["git", "-C", provision.ROOT, "archive", "--prefix=millrace/", f"--output={archive}", f"{commit}:tools/dist/chart"])
+            archive = chart_of(commit, context.work)
             for index, flags in enumerate(([], [CLUSTER])):
-                release = Release(kubelet, f"from-{commit}-{index}", runs=False)
+                release = Release(plane, f"from-{commit}-{index}")
                 release.apply(*flags, chart=archive)
                 # Kubernetes refuses a change of an immutable field.
                 release.apply("--reuse-values")
                 release.apply("--reuse-values", "--set=rackAwareness.enabled=true,externalAccess.enabled=true,externalAccess.allowInsecure=true")
                 release.apply(*flags, "--set=commonLabels.owner=shop")
-        release = Release(kubelet, "one")
+        release = ImitatedRelease(kubelet, "one")
         release.apply("--set=controller.replicas=1", chart=archive)
         release.wait_until_ready()
         release.kcat("-P", stdin="first\n")

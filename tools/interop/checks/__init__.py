@@ -49,3 +49,4 @@ from . import tiered_restore  # noqa: F401
 from . import tiered_restore_cases  # noqa: F401
 from . import tiered_restore_damage  # noqa: F401
 from . import tiered_restore_guards  # noqa: F401
+from . import soak  # noqa: F401

@@ -5,6 +5,7 @@ import re
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import target as targets
 from check import FRESH, IS_LONG, check, expect
@@ -137,12 +138,17 @@ def wait_in_sync(context, what, seconds=40, answers=1):
         time.sleep(0.3)
 
 
+def compare_log_dirs(directories: list[Path], *options: str) -> None:
+    """Expects that `millrace-tools compare` finds no difference between the replicas of stopped brokers."""
+    out, _ = run([targets.Millrace.binary.with_name("millrace-tools"), "compare", *options, *directories], code=None)
+    bad = [line for line in out.splitlines() if line.startswith("BAD")]
+    expect(not bad and "all good" in out, f"replicas differ: {bad[:3] or out[-500:]}")
+
+
 def compare_replicas(context, cluster):
     """Expects that all replicas are identical, according to millrace-tools and to kafka-dump-log."""
     directories = [log_dir for broker in cluster.brokers.values() for log_dir in broker.log_dirs]
-    out, _ = run([targets.Millrace.binary.with_name("millrace-tools"), "compare", "--complete", *directories], code=None)
-    bad = [line for line in out.splitlines() if line.startswith("BAD")]
-    expect(not bad and "all good" in out, f"replicas differ: {bad[:3] or out[-500:]}")
+    compare_log_dirs(directories, "--complete")
     replicas = [files for directory in directories if (files := sorted((directory / f"{TOPIC}-0").glob("*.log")))]
     expect(len(replicas) == len(cluster.brokers), f"{TOPIC}-0 has {len(replicas)} replicas")
     results = tools([(DUMP, "--files", ",".join(map(str, files))) for files in replicas])

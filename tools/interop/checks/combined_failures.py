@@ -26,6 +26,11 @@ COMMITS_MIN = 10
 UNAWARE_SECONDS_MAX = 2 if PASSES == 1 else 40
 
 
+def commits_of(checker: Process) -> list[int]:
+    """Returns the number of commits so far, for each second."""
+    return list(map(int, re.findall(r" s +committed +(\d+)\n", checker.out.read_text())))
+
+
 class Checker:
     """Runs random transactions until it is stopped, and then checks their history."""
 
@@ -36,9 +41,8 @@ class Checker:
             "--replication-factor", len(IDS), "--duration", "24h", "--retry-timeout", "180s", "--seed", seed, "--json", self.report])
 
     def commits(self) -> list[int]:
-        """Returns the number of commits so far, for each second."""
         expect(self.client.process.poll() is None, f"the checker has ended; {self.client.output_tail()}")
-        return list(map(int, re.findall(r" s +committed +(\d+)\n", self.client.out.read_text())))
+        return commits_of(self.client)
 
     def expect_progress(self, what: str, seconds: int = 60) -> float:
         """Waits for further commits. Returns how long that takes."""

@@ -210,6 +210,13 @@ def growth(context: Context) -> None:
         wait_for_replicas(context, "replicated")
 
 
+def group_partitions(node: object) -> list[str]:
+    """A cluster records the number of partitions by which groups are assigned to their coordinators."""
+    with Client(node) as client:
+        defaults = client.stored_configs(BROKER_RESOURCE, "").items()
+    return [f"default {name}={value}" for name, value in defaults if name.startswith("millrace.offsets.topic.partitions.")]
+
+
 def grow_release(context: Context, release: Path, state: str) -> None:
     """The node gets the new program and the settings of the cluster at once, unless it was killed."""
     directory, served = releases.unpack(context, release, state)
@@ -224,11 +231,8 @@ def grow_release(context: Context, release: Path, state: str) -> None:
             expect_refusal(first, "was not shut down cleanly", "SIGTERM")
             expect(single.start().stop() == 0, f"{directory.name} did not stop cleanly:\n{single.log_tail()}")
         wait_for_voters(cluster.start())
-        with Client(first) as client:
-            defaults = client.stored_configs(BROKER_RESOURCE, "").items()
-        # A cluster records the number of partitions by which groups are assigned to their coordinators.
-        added = [f"default {name}={value}" for name, value in defaults if name.startswith("millrace.offsets.topic.partitions.")]
-        releases.expect_served(first, sorted({*served, *added}), directory.name)
+        confluent.until(lambda: group_partitions(first), f"{directory.name}: the partitions of groups are not recorded", 60)
+        releases.expect_served(first, sorted({*served, *group_partitions(first)}), directory.name)
         with Client(first) as client:
             client.append_idempotently("orders")
             if release_features.TOPIC in client.metadata()[1]:

@@ -44,7 +44,7 @@ QUICK_BUILD = USER_ENVIRONMENT | {"CARGO_INCREMENTAL": "0", "CARGO_PROFILE_DEV_D
 
 def package_programs_under_test(context, *kinds):
     output = context.work / "dist"
-    run([BUILD, "--fast", "--binaries", context.target.binary.parent, "--output", output, *(f"--only={kind}" for kind in kinds)], seconds=200)
+    run([BUILD, "--fast", "--binaries", context.target.binary.parent, "--output", output, *(f"--only={kind}" for kind in kinds)], seconds=600)
     return output
 
 

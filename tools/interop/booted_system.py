@@ -31,7 +31,7 @@ class BootedSystem:
                  "--resolv-conf=off", "--link-journal=no", "--console=pipe"], stdin=subprocess.DEVNULL, stdout=console, stderr=console,
                 env=os.environ | {"LD_LIBRARY_PATH": f"{libraries}:{libraries.parent}"})
         children = Path(f"/proc/{self.process.pid}/task/{self.process.pid}/children")
-        while not (booted := [it for it in children.read_text().split() if Path(f"/proc/{it}/root/run/systemd/private").exists()]):
+        while not (booted := [it for it in children.read_text().split() if Path("/proc", it, "root", "run/systemd/private").exists()]):
             expect(self.process.poll() is None, f"the system does not boot:\n{self.console.read_text()[-1500:]}")
             time.sleep(0.2)
         [self.init] = booted

@@ -33,7 +33,7 @@ def define_custom_resources(plane: ControlPlane) -> None:
 
 
 def issue_certificates(release: RunningRelease, authority: Authority) -> str:
-    """Stands for cert-manager. Returns the brokers' certificate."""
+    """Imitates cert-manager. Returns the brokers' certificate."""
     def wanted() -> list[dict]:
         status, text = release.plane.request(f"/apis/cert-manager.io/v1/namespaces/{release.namespace}/certificates")
         return [it["spec"] for it in json.loads(text)["items"] if not it["spec"].get("isCA")] if status == 200 else []

@@ -231,7 +231,7 @@ const fn id_of(topic: &OffsetCommitTopic, partition: &OffsetCommitPartition) -> 
     TopicPartition { topic_id: topic.topic_id, partition: partition.partition }
 }
 
-/// The state of a share group does not say who has set it, so its start offsets only move forward.
+/// Start offsets only move forward, because copied offsets cannot be distinguished from local ones.
 async fn advance_share_group(
     broker: &Rc<Broker>,
     group: &str,

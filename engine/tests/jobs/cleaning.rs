@@ -143,6 +143,22 @@ async fn check_again(env: Env, values: Values) {
 }
 
 #[test]
+fn merged_segments_leave_no_files_behind() {
+    let sim = Sim::new(32);
+    let (mut shard, _) = sim.run(write_log(sim.env(0))).expect("ends");
+    let config = TopicConfig { segment_bytes: 1 << 30, ..(*shard.partition.config).clone() };
+    let request = shard.compaction(SEGMENTS, config);
+    let end = request.segments[SEGMENTS - 1].next_offset;
+    sim.run(async move { shard.run_compaction(request).await }).expect("ends").unwrap();
+    let files = sim.copy_tree(&partition_dir());
+    assert!(files.contains_key(&partition_dir().join(format!("{end:020}.snapshot"))));
+    for path in files.keys() {
+        let offset = path.file_stem().unwrap().to_str().unwrap().parse().unwrap_or(0);
+        assert!(!(1..end).contains(&offset), "{path:?}");
+    }
+}
+
+#[test]
 fn keys_survive_a_power_cut_at_any_change_of_the_disk() {
     let sim = Sim::new(30);
     let (mut shard, values) = sim.run(write_log(sim.env(0))).expect("ends");

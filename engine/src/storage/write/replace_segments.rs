@@ -8,7 +8,7 @@ use millrace_formats::types::Offset;
 
 use super::cleaned_segment::{REPLACED_KINDS, cleaned_path, remove_cleaned_files};
 use crate::log::corruption::CorruptRange;
-use crate::log::file_names::{FileKind, FileState, LogFileName};
+use crate::log::file_names::{FileState, LogFileName};
 use crate::log::partition_metadata::PartitionMetadata;
 use crate::log::segment::SealedSegment;
 use crate::shard::event::StorageError;
@@ -129,10 +129,9 @@ pub(crate) async fn swap_segment_files(
     let env = storage.env();
     let entries = env.list_dir(&dir.path).await;
     let entries = entries.map_err(|error| storage_error("list", &dir.path, error))?;
+    // This includes producer snapshots, because recovery uses only those at the start of a segment.
     let is_replaced = |file: &LogFileName| {
-        file.state == FileState::Live
-            && file.kind != FileKind::ProducerSnapshot
-            && (first_offset + 1..end_offset).contains(&file.offset)
+        file.state == FileState::Live && (first_offset + 1..end_offset).contains(&file.offset)
     };
     let files = entries.iter().filter_map(|entry| LogFileName::parse(&entry.name));
     for file in files.filter(is_replaced) {

@@ -210,6 +210,9 @@ impl Node {
         keys.sort_unstable_by_key(|key| key.id);
         self.search.circle = keys.into_iter().map(CircleNode::from).collect();
         if let Some(other) = others.iter().find(|other| other.circle != self.search.circle) {
+            if other.circle.is_empty() {
+                return Err(format!("node {} has not reached all controllers yet", other.key().id));
+            }
             let ids =
                 |circle: &[CircleNode]| circle.iter().map(|it| it.node_id).collect::<Vec<_>>();
             return Err(format!(

@@ -52,23 +52,34 @@ pub(super) async fn source_with(
     Ok(Source::new(env, settings, cluster_id))
 }
 
+/// How long after a survey the next one should have ended.
+fn overdue_ms(source: &Source) -> u64 {
+    source.settings.refresh_ms + SILENCE_MS
+}
+
 /// Finds the leaders whenever a fetcher lacks one, and while a survey waits for a silent broker.
 pub(super) async fn watch_leaders(broker: &Broker, runner: &Runner, source: &Source) {
-    let (env, overdue_ms) = (broker.client.env(), source.settings.refresh_ms + SILENCE_MS);
+    let (env, mut patience_ms) = (broker.client.env(), SILENCE_MS);
     loop {
         let surveys = runner.surveys.get();
-        if !is_raised_within(env, &runner.find_leaders, overdue_ms).await
+        if !is_raised_within(env, &runner.find_leaders, overdue_ms(source)).await
             && surveys < runner.surveys.get()
         {
             continue;
         }
         let give_up = async {
-            sleep(env, SILENCE_MS).await;
+            sleep(env, patience_ms).await;
             source.prefer_next_broker();
             runner.find_leaders.raise();
+            // All brokers of the source may be this slow.
+            patience_ms.saturating_mul(2)
         };
-        // The next survey reports an error.
-        race(async { drop(find_leaders(broker, runner, source).await) }, give_up).await;
+        let find = async {
+            // The next survey reports an error.
+            drop(find_leaders(broker, runner, source).await);
+            SILENCE_MS
+        };
+        patience_ms = race(find, give_up).await;
         sleep(env, LEADERS_INTERVAL_MS).await;
     }
 }
@@ -142,8 +153,7 @@ async fn measure_lags(broker: &Rc<Broker>, runner: &Runner, source: &Source, vie
         if let Some(Ok(end)) = ends.get(&named(&partition)) {
             let lag = lags.entry(partition.id).or_default();
             lag.update(*end, partition.copied(&log), asked_ms);
-            lag.overdue_ms =
-                asked_ms.saturating_add_unsigned(source.settings.refresh_ms + SILENCE_MS);
+            lag.overdue_ms = asked_ms.saturating_add_unsigned(overdue_ms(source));
         }
     }
 }

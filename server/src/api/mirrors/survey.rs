@@ -59,7 +59,7 @@ fn overdue_ms(source: &Source) -> u64 {
 
 /// Finds the leaders whenever a fetcher lacks one, and while a survey waits for a silent broker.
 pub(super) async fn watch_leaders(broker: &Broker, runner: &Runner, source: &Source) {
-    let (env, mut patience_ms) = (broker.client.env(), SILENCE_MS);
+    let (env, mut timeout_ms) = (broker.client.env(), SILENCE_MS);
     loop {
         let surveys = runner.surveys.get();
         if !is_raised_within(env, &runner.find_leaders, overdue_ms(source)).await
@@ -68,18 +68,18 @@ pub(super) async fn watch_leaders(broker: &Broker, runner: &Runner, source: &Sou
             continue;
         }
         let give_up = async {
-            sleep(env, patience_ms).await;
+            sleep(env, timeout_ms).await;
             source.prefer_next_broker();
             runner.find_leaders.raise();
             // All brokers of the source may be this slow.
-            patience_ms.saturating_mul(2)
+            timeout_ms.saturating_mul(2)
         };
         let find = async {
             // The next survey reports an error.
             drop(find_leaders(broker, runner, source).await);
             SILENCE_MS
         };
-        patience_ms = race(find, give_up).await;
+        timeout_ms = race(find, give_up).await;
         sleep(env, LEADERS_INTERVAL_MS).await;
     }
 }

@@ -288,7 +288,9 @@ def missed_tombstones(context: Context) -> None:
 @check("mirroring: with 31 shards, records need no calls between shards, and one connection for each shard", **OPTIONS)
 def counts(context: Context) -> None:
     shards, partitions, rounds = 31, 62, 5
-    with watched(node(context, "source")) as source, watched(node(context, "copy", {"millrace.shards": shards})) as copy:
+    large = node(context, "copy", {"millrace.shards": shards})
+    large.add_log_dir()
+    with watched(node(context, "source")) as source, watched(large) as copy:
         def stored() -> int:
             return sum(metric(copy, "kafka_log_log_logendoffset", "orders"))
 

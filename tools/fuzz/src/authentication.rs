@@ -16,6 +16,7 @@ use millrace_security::sasl::scram::server::ScramVerifier;
 use millrace_security::sasl::server::{ServerContext, Step, Verifier};
 use millrace_security::tls::PrincipalRules;
 
+use crate::texts::numbered;
 use crate::{Target, split_flags};
 
 const KEYS: &str =
@@ -34,7 +35,7 @@ pub const SASL: Target =
 /// Decodes the header of a token, its claims, or a key set.
 pub const TOKENS: Target = Target {
     name: "tokens",
-    seeds: token_seeds,
+    seeds: || numbered(&[HEADER, CLAIMS, KEYS]),
     run: fuzz_tokens,
     memory_bytes_max: json_bytes_max,
 };
@@ -118,11 +119,6 @@ fn fuzz_sasl(input: &[u8]) {
             Err(_) => return,
         }
     }
-}
-
-fn token_seeds() -> Vec<Vec<u8>> {
-    let seeds = (0..).zip([HEADER, CLAIMS, KEYS]);
-    seeds.map(|(flags, text)| [&[flags], text.as_bytes()].concat()).collect()
 }
 
 fn fuzz_tokens(input: &[u8]) {

@@ -6,6 +6,8 @@ use millrace_base::limits::BLOCK_BYTES;
 use millrace_coordinators::group::record::{
     GroupMetadataValue, StoredOffset, decode, group_record, offset_record,
 };
+use millrace_coordinators::share::config::OffsetReset;
+use millrace_coordinators::share::state::ShareKey;
 use millrace_engine::compaction::transactions::AbortedTransaction;
 use millrace_engine::log::clean_shutdown::{format_clean_shutdown, parse_clean_shutdown};
 use millrace_engine::log::file_names::{LogFileName, PartitionDirectoryName};
@@ -15,6 +17,7 @@ use millrace_engine::log::offset_checkpoint::{
     PartitionOffset, format_log_offsets, format_offsets, parse_log_offsets, parse_offsets,
 };
 use millrace_engine::log::partition_metadata::PartitionMetadata;
+use millrace_engine::log::quarantine_note::QuarantineNote;
 use millrace_engine::log::scan::{CorruptionProbe, ScanRules, SegmentScanner};
 use millrace_engine::log::text_file::{verify_checksum, with_checksum};
 use millrace_engine::partition::epochs::LeaderEpochs;
@@ -404,6 +407,7 @@ fn fuzz_checkpoints(input: &[u8]) {
             LeaderEpochs::from_text(&epochs.to_text()).expect("a written checkpoint can be parsed");
         assert_eq!(again.to_text(), epochs.to_text());
     }
+    drop((QuarantineNote::from_text(&text), ShareKey::parse(&text), OffsetReset::parse(&text)));
     QuorumState::parse(input).map_or_else(drop, drop);
     if let Some(file) = LogFileName::parse(&text) {
         assert!(text.contains(file.kind.suffix()));
@@ -430,6 +434,9 @@ fn checkpoint_seeds() -> Vec<Vec<u8>> {
         "00000000000000000042.timeindex".to_owned(),
         "orders-3.5f5f5f5f5f5f5f5f5f5f5f5f5f5f5f5f-delete".to_owned(),
         SnapshotId::BOOTSTRAP.file_name(),
+        "topic: orders\nreason: none\nlog_start: 5\n".to_owned(),
+        "workers:AAAAAAAAAAAAAAAAAAAABw:3".to_owned(),
+        "by_duration:P1DT2H3M4.5S".to_owned(),
     ]
     .map(String::into_bytes)
     .to_vec()
@@ -515,5 +522,12 @@ fn group_seeds() -> Vec<Vec<u8>> {
         let length = u16::try_from(key.len()).expect("short").to_be_bytes();
         [&length[..], &key, &record.value.unwrap_or_default()].concat()
     })
+    // Each type of record, with one or two names in its key and a value that is easy to complete.
+    .chain((0..24).flat_map(|kind| {
+        [5, 8].map(|key| {
+            [&[0, key][..], &[0, kind, 0, 1, b'g', 0, 1, b'm'][..key.into()], &[0, 0], &[1; 60]]
+                .concat()
+        })
+    }))
     .collect()
 }

@@ -2,10 +2,14 @@
 //! seconds with random mutations, and `tools/fuzz/run` for any time with coverage guidance.
 
 mod authentication;
+mod damage;
 mod files;
+mod mirror;
 mod mutate;
+mod quorum;
 mod records;
 mod recovery;
+mod texts;
 mod tiering;
 mod wire;
 
@@ -45,6 +49,12 @@ pub const TARGETS: &[Target] = &[
     recovery::PARTITION,
     tiering::OBJECTS,
     tiering::REMOTE_SEGMENTS,
+    quorum::QUORUM,
+    mirror::MIRROR,
+    texts::EXPORTER_RULES,
+    texts::LOGIN_RULES,
+    texts::SETTINGS,
+    texts::CONSOLE,
 ];
 
 impl Target {

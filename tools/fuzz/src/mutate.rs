@@ -3,7 +3,7 @@
 use millrace_formats::codec::Sampler;
 
 /// Values at which lengths, counts and offsets are likely to break.
-const BOUNDARY_VALUES: [u64; 12] = [
+pub const BOUNDARY_VALUES: [u64; 12] = [
     0,
     1,
     0x7f,

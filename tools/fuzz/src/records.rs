@@ -115,7 +115,7 @@ fn check_conversion(batch: &Bytes, rules: &ProduceRules, codec: CompressionType)
     }
 }
 
-fn plain_batch(options: BatchOptions) -> Bytes {
+pub fn plain_batch(options: BatchOptions) -> Bytes {
     let mut builder = BatchBuilder::new(options);
     for i in 0..3 {
         let headers = [(&b"name"[..], Some(&b"content"[..])), (b"", None)];

@@ -97,4 +97,10 @@ fuzz_tests! {
     partition "partition" 1_000
     objects "objects" 10_000
     remote_segments "remote-segments" 10_000
+    quorum "quorum" 10
+    mirror "mirror" 3
+    exporter_rules "exporter-rules" 300
+    login_rules "login-rules" 1_000
+    settings "settings" 100
+    console "console" 15_000
 }

@@ -10,6 +10,7 @@ mod search;
 mod sends;
 
 pub(crate) use self::cursor::Cursor;
+pub use self::json_filter::JsonFilter;
 pub(crate) use self::merge::Selection;
 pub(crate) use self::reader::Start;
 pub(crate) use self::row::{Detail, Row};

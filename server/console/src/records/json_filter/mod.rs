@@ -13,7 +13,7 @@ mod syntax;
 mod tests;
 
 /// Conditions that must all hold.
-pub(crate) struct JsonFilter(Vec<Condition>);
+pub struct JsonFilter(Vec<Condition>);
 
 struct Condition {
     path: Vec<Step>,
@@ -50,7 +50,7 @@ enum Field<'a> {
 
 impl JsonFilter {
     /// Bytes that are not JSON match no filter.
-    pub(super) fn matches(&self, bytes: &[u8]) -> bool {
+    pub fn matches(&self, bytes: &[u8]) -> bool {
         let json = match bytes {
             // The schema id of Confluent's wire format, or a byte order mark.
             [0, _, _, _, _, json @ ..] | [0xef, 0xbb, 0xbf, json @ ..] | json => json,

@@ -25,7 +25,7 @@ type Expected = &'static str;
 
 impl JsonFilter {
     /// The error is a sentence for the user.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, String> {
         let mut parser = Parser { rest: text };
         let conditions = parser.conditions().map_err(|expected| {
             let position = text.chars().count() - parser.rest.chars().count() + 1;

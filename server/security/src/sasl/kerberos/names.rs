@@ -45,12 +45,8 @@ impl NameRules {
         Ok(Self { texts: texts.to_vec(), rules: rules.collect::<Result<_, _>>()? })
     }
 
-    /// The error continues a sentence about the principal.
-    pub(super) fn user_of(
-        &self,
-        principal: &str,
-        default_realm: Option<&str>,
-    ) -> Result<String, String> {
+    /// Maps a principal. The error continues a sentence about it.
+    pub fn user_of(&self, principal: &str, default_realm: Option<&str>) -> Result<String, String> {
         let is_simple = |text: &str| !text.contains(['/', '@']);
         let (name, realm) = principal.rsplit_once('@').ok_or("has no realm")?;
         let parts: Vec<&str> = [realm].into_iter().chain(name.splitn(2, '/')).collect();

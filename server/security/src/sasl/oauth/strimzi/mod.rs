@@ -1,7 +1,8 @@
 //! The behaviour of Strimzi's OAuth classes, for configurations that name them.
 
 mod claims;
-mod filter;
+#[doc(hidden)]
+pub mod filter;
 pub(super) mod options;
 mod path;
 mod verifier;

@@ -16,7 +16,7 @@ from .soak_cluster import LOG_USER, MIB, SoakCluster
 # The time until the caches are full, and retention and compaction keep up.
 WARM_UP_SECONDS = 600
 # By how much the median of the last third of the samples may exceed that of the second third.
-GROWTH_MAX = {"MiB of memory": 8, "descriptors": 20, "MiB on disk": 10, "files": 60}
+GROWTH_MAX = {"MiB of memory": 8, "sockets": 20, "other descriptors": 5, "MiB on disk": 10, "files": 60}
 PR_SET_THP_DISABLE = 41
 
 
@@ -36,6 +36,16 @@ def disk_use(owner: str, directories: Iterable[Path]) -> dict[str, float]:
     return {f"{owner}: MiB on disk": round(sum(blocks) * 512 / MIB, 1), f"{owner}: files": len(blocks)}
 
 
+def descriptors(owner: str, pid: int) -> dict[str, float]:
+    """Leaves out one descriptor for each file that exists. The broker caches those, and the number of files is judged separately."""
+    targets = []
+    for link in Path(f"/proc/{pid}/fd").iterdir():
+        with contextlib.suppress(FileNotFoundError):
+            targets.append(os.readlink(link))
+    sockets, cached = sum(it.startswith("socket:") for it in targets), len(set(filter(os.path.isfile, targets)))
+    return {f"{owner}: sockets": sockets, f"{owner}: other descriptors": len(targets) - sockets - cached}
+
+
 class Resources:
     """`resources.jsonl` in the directory of the check has all samples."""
 
@@ -45,7 +55,7 @@ class Resources:
 
     def sample(self) -> None:
         survivor = self.cluster.survivor
-        sample = {f"node {survivor.id}: MiB of memory": survivor.rss_mib(), f"node {survivor.id}: descriptors": survivor.descriptors()}
+        sample = {f"node {survivor.id}: MiB of memory": survivor.rss_mib(), **descriptors(f"node {survivor.id}", survivor.pid)}
         for node in self.cluster.nodes:
             sample |= disk_use(f"node {node.id}", node.log_dirs)
         # The topics of millrace-bench have no retention.

@@ -3,6 +3,7 @@
 import json
 import platform
 import re
+import shutil
 import tempfile
 from pathlib import Path
 
@@ -37,14 +38,26 @@ def load(image: Path) -> None:
 
 def load_pause() -> None:
     """The image whose process holds the namespaces of a pod."""
-    load_files("pause:1", {"Cmd": ["/bin/sleep", "infinity"]}, "/bin/sleep", *re.findall(r"(/\S+) \(0x", run(["ldd", "/bin/sleep"])[0]))
+    load_files("pause:1", {"Cmd": ["/bin/sleep", "infinity"]}, "/bin/sleep", *libraries(Path("/bin/sleep")))
+
+
+def load_kafka() -> None:
+    """Stands for the image of Apache Kafka. It has the same jars at the same place."""
+    java = Path(shutil.which("java") or "java").resolve().parents[1]
+    load_files(f"apache/kafka:{provision.KAFKA_VERSION}", {"Env": [f"PATH={java}/bin"]}, "--exclude=src.zip",
+               *(java / name for name in ("bin", "conf", "lib")), *libraries(java / "bin/java", java / "lib/server/libjvm.so"),
+               f"--directory={provision.JARS}", r"--transform=s,^\.,opt/kafka/libs,", ".")
+
+
+def libraries(*programs: Path) -> set[str]:
+    return {path for path in re.findall(r"(/\S+) \(0x", run(["ldd", *programs])[0]) if "/../" not in path}
 
 
 def load_files(name: str, config: dict[str, list[str]], *tar_arguments: str | Path) -> None:
     """Loads an image with files of this machine."""
     with tempfile.TemporaryDirectory() as directory:
         layer = Path(directory, "layer")
-        run(["tar", "--create", "--dereference", "--file", layer, *tar_arguments], seconds=300)
+        run(["tar", "--create", "--dereference", "--ignore-failed-read", "--file", layer, *tar_arguments], seconds=300)
         layer.with_name("config").write_text(json.dumps({
             "architecture": platform.machine(), "os": "linux", "config": config,
             "rootfs": {"type": "layers", "diff_ids": [f"sha256:{provision.digest(layer)}"]}}))

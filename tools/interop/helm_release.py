@@ -110,8 +110,8 @@ class ImitatedRelease(ServingRelease):
         expect(code == 0, f"{command}: {output.read_text()}")
         return output.read_text()
 
-    def pod(self, suffix: str | int) -> Pod:
-        key = self.namespace, f"{NAME}-{suffix}"
+    def pod(self, index: int) -> Pod:
+        key = self.namespace, f"{NAME}-{index}"
         self.until(lambda: key in self.kubelet.pods, f"there is no pod {key[1]}")
         return self.kubelet.pods[key]
 

@@ -1,4 +1,4 @@
-"""Stands for the scheduler, the kubelets and the DNS of a `ControlPlane`, so that its controllers and Helm can work as in a real cluster."""
+"""Stands for the scheduler, the kubelets and the DNS of a `ControlPlane`, for the gate, which has no time for `Kubernetes`."""
 
 import contextlib
 import signal
@@ -12,7 +12,7 @@ from typing import Self
 from check import Failed, expect
 from control_plane import ControlPlane, Object
 from loop_disk import run
-from pods import Pod, kill
+from pods import Pod
 
 # The zone, the internal and the external address of each node. Pods run on the node with their index.
 NODES = [(f"zone-{letter}", f"10.9.0.{200 + index}", f"10.9.0.{210 + index}") for index, letter in enumerate("abc")]
@@ -24,8 +24,6 @@ class Kubelet:
     def __init__(self, plane: ControlPlane, binary: Path) -> None:
         self.plane, self.binary = plane, Path(binary)
         self.namespaces: set[str] = set()
-        # Pods with these names do not start.
-        self.held: set[str] = set()
         self.pods: dict[tuple[str, str], Pod] = {}
         self.deleted: set[str] = set()
         self.failures: list[str] = []
@@ -105,15 +103,6 @@ class Kubelet:
             with self.hosts_lock, self.hosts.open("a") as hosts:
                 hosts.write(f"{pod.address} {pod.name}.{domain}\n{pod.address} {domain}\n")
 
-    def publish_services(self, namespace: str) -> None:
-        """Updates the absolute names of the Services that have an address. No line of the file moves, because pods are reading it."""
-        services, suffix = self.plane.objects(namespace, "services").items(), f".{namespace}.svc.cluster.local.\n"
-        wanted = [f"{it['spec']['clusterIP']} {name}{suffix}" for name, it in services if it["spec"]["clusterIP"] != "None"]
-        with self.hosts_lock, self.hosts.open("r+") as hosts:
-            lines = [f"#{line[1:]}" if line.endswith(suffix) and line not in wanted else line for line in hosts]
-            hosts.seek(0)
-            hosts.writelines([*lines, *(line for line in wanted if line not in lines)])
-
     def start(self, pod: Pod) -> None:
         # Like the kubelet, waits for ConfigMaps and Secrets that do not exist yet.
         def has_volumes() -> bool:
@@ -144,15 +133,12 @@ class Kubelet:
                         "PATCH")
 
     def run_node(self, pod: Pod) -> None:
-        was_ready, is_started = None, False
+        self.publish(pod)
+        self.start(pod)
+        was_ready = None
         while pod.object["metadata"]["uid"] not in self.deleted and not self.ended.wait(0.2):
-            if is_started:
-                expect(pod.is_running(), pod.failure("it has exited"))
-            elif pod.name not in self.held:
-                self.publish(pod)
-                self.start(pod)
-                is_started = True
-            is_ready = is_started and all(map(pod.passes, ("startupProbe", "livenessProbe", "readinessProbe")))
+            expect(pod.is_running(), pod.failure("it has exited"))
+            is_ready = all(map(pod.passes, ("startupProbe", "livenessProbe", "readinessProbe")))
             if is_ready != was_ready:
                 self.report(pod, is_ready)
             was_ready = is_ready
@@ -160,21 +146,6 @@ class Kubelet:
             if pod.is_running():
                 pod.stop(signal.SIGKILL)
             return
-        if pod.is_running():
-            self.terminate(pod)
-        self.plane.send(pod.path, {"gracePeriodSeconds": 0}, "DELETE")
-
-    def terminate(self, pod: Pod) -> None:
-        if "lifecycle" in pod.container:
-            self.publish_services(pod.namespace)
-            pod.hook = pod.launch(pod.container, pod.container["lifecycle"]["preStop"]["exec"]["command"])
-            while pod.hook.poll() is None and not self.ended.wait(0.3):
-                self.publish_services(pod.namespace)
-            if self.ended.is_set():
-                kill(pod.hook, signal.SIGKILL)
-                pod.stop(signal.SIGKILL)
-                return
-            expect(pod.hook.returncode == 0, pod.failure("its preStop hook has failed"))
-        # A JVM exits with 143 after SIGTERM.
         code = pod.stop()
-        expect(code == (143 if pod.container["command"][0] == "java" else 0), pod.failure(f"exit code {code} after SIGTERM"))
+        expect(code == 0, pod.failure(f"exit code {code} after SIGTERM"))
+        self.plane.send(pod.path, {"gracePeriodSeconds": 0}, "DELETE")

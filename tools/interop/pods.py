@@ -1,6 +1,6 @@
 """Runs the containers of a pod, with its address, its volumes, its user and a read-only root file system.
 
-The programs of this machine stand for the images, and a hosts file for the cluster's DNS. Resource limits, seccomp profiles and
+The programs of this machine stand for the images, and a hosts file for the cluster's DNS. Hooks, resource limits, seccomp profiles and
 network policies are not applied.
 """
 
@@ -25,7 +25,7 @@ def sandbox(hosts: Path) -> list[str | Path]:
     line = [provision.KUBERNETES / "bin" / "bwrap", "--unshare-pid", "--as-pid-1", "--unshare-uts", "--clearenv", "--proc", "/proc",
             "--dev", "/dev", "--perms", "0755", "--dir", "/etc", "--ro-bind", hosts, "/etc/hosts",
             "--ro-bind", hosts.with_name("nsswitch.conf"), "/etc/nsswitch.conf"]
-    for path in ("/usr", "/bin", "/lib", "/lib64", "/sys", "/etc/ld.so.cache", *Path("/etc").glob("java*")):
+    for path in ("/usr", "/bin", "/lib", "/lib64", "/sys", "/etc/ld.so.cache"):
         line += ["--ro-bind-try", path, path]
     return line
 
@@ -62,7 +62,6 @@ class Pod:
         self.log = self.directory / "log"
         self.log.touch()
         self.process: subprocess.Popen[bytes] | None = None
-        self.hook: subprocess.Popen[bytes] | None = None
 
     def create_volumes(self) -> None:
         for volume in self.spec["volumes"]:
@@ -102,16 +101,11 @@ class Pod:
         """Starts a container, or another command in its place."""
         variables = {each["name"]: each.get("value") or self.field(each["valueFrom"]["fieldRef"]["fieldPath"]) for each in container["env"]}
         variables |= {"KUBERNETES_SERVICE_HOST": self.plane.network.CLIENTS, "KUBERNETES_SERVICE_PORT": str(self.plane.port)}
-        if container["image"].startswith("apache/kafka:"):
-            java = Path(shutil.which("java") or "java").resolve().parent.parent
-            files, programs = {str(java): java, "/opt/kafka/libs": provision.JARS}, f"{java}/bin"
-        else:
-            files, programs = {f"/image/{name}": self.binary.with_name(name) for name in ("millrace", "millrace-tools")}, "/image"
-        mounts = [("--ro-bind", source, path) for path, source in files.items()]
+        mounts = [("--ro-bind", self.binary.with_name(name), f"/image/{name}") for name in ("millrace", "millrace-tools")]
         mounts += [("--ro-bind" if mount.get("readOnly") else "--bind", self.directory / mount["name"], mount["mountPath"])
                    for mount in container.get("volumeMounts", [])]
         line = [*self.inside, *sandbox(self.plane.work / "hosts"), "--hostname", self.name]
-        for name, value in {"PATH": f"{programs}:/usr/bin:/bin", **variables}.items():
+        for name, value in {"PATH": "/image:/usr/bin:/bin", **variables}.items():
             line += ["--setenv", name, value]
         for kind, source, path in mounts:
             # Without --dir, only root could enter the parents of a mount point.

@@ -394,6 +394,15 @@ def overlay():
     package("deb-systemd-invoke", "init-system-helpers")
 
 
+def qemu() -> None:
+    """Emulated machines, and the tools that assemble their systems from Debian"s packages."""
+    if "VERSION_CODENAME=bookworm" not in Path("/etc/os-release").read_text():
+        raise Unsupported("the kernel 6.1 comes from the packages of Debian 12")
+    for command, apt_name in {"qemu-system-x86_64": "qemu-system-x86", "qemu-system-aarch64": "qemu-system-arm", "depmod": "kmod",
+                              "cpio": "cpio", "mkfs.xfs": "xfsprogs"}.items():
+        package(command, apt_name)
+
+
 def cgroup(controller):
     """Cgroups (version 1) with this controller."""
     if os.geteuid() != 0:
@@ -423,7 +432,7 @@ def containers():
 PARTS = {"containers": containers, "helm": helm, "kubernetes": kubernetes, "overlay": overlay, "seaweedfs": seaweedfs,
          "freezer": lambda: cgroup("freezer"), "loop": loop, "network": network, "jars": jars, "venv": venv, "kcat": kcat,
          "kafkajs": kafkajs, "rdkafka": rdkafka, "chromium": chromium, "prometheus": prometheus, "applications": applications,
-         "go": go, "kerberos": kerberos, "memory": lambda: cgroup("memory"),
+         "go": go, "qemu": qemu, "kerberos": kerberos, "memory": lambda: cgroup("memory"),
          "custom-resources": custom_resources, "openssl": lambda: package("openssl", "openssl"),
          "valgrind": lambda: package("valgrind", "valgrind"), "debian": debian, "kubernetes-node": kubernetes_node}
 
@@ -451,6 +460,6 @@ def provide(names, may_skip=False):
 if __name__ == "__main__":
     if sys.argv[1:2] == ["--for-the-gate"]:
         # `run.py` repeats what fails, and reports it. It also provides what only long checks need.
-        provide(set(sys.argv[2:] or PARTS) - {"rdkafka", "go", "debian", "kubernetes-node"})
+        provide(set(sys.argv[2:] or PARTS) - {"rdkafka", "go", "debian", "kubernetes-node", "qemu"})
     else:
         sys.exit(1 if any(provide(sys.argv[1:] or list(PARTS))) else 0)

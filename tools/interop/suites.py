@@ -58,6 +58,8 @@ LONG_PARTS = {
     "installs": "installs:|packages: an installed",
     "packages-x86_64": "packages: .* on x86_64",
     "packages-aarch64": "packages: .* on aarch64",
+    "fuzz": "fuzz:",
+    "machines": "machines:",
 }
 PARTS = [*GATE_PARTS, *LONG_PARTS]
 

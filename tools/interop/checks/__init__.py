@@ -11,7 +11,7 @@ from . import backup, cluster_log_dirs, cluster_tools, controllers, features, sa
 from . import combined_backup, combined_failures, controller_refusals, controller_surroundings  # noqa: F401
 from . import packages, released_names, releases, shared_flushes, versions, wal_dirs  # noqa: F401
 from . import chart, chart_cluster, chart_values, commands, commands_compared, examples, image  # noqa: F401
-from . import image_conventions, installs, many_shards  # noqa: F401
+from . import image_conventions, installs, machines, many_shards  # noqa: F401
 from . import consumer_protocol, exactly_once, quotas, streams_groups, transactions  # noqa: F401
 from . import kafka_brokers, secured_bad_input, secured_clients, secured_cluster  # noqa: F401
 from . import commands_access, commands_cluster  # noqa: F401
@@ -26,7 +26,7 @@ from . import health_command, migrate_check  # noqa: F401
 from . import health_agreement, health_logins, troubleshooting  # noqa: F401
 from . import troubleshooting_clients, troubleshooting_clusters, troubleshooting_disks, troubleshooting_start  # noqa: F401
 from . import share_cluster, share_groups, share_leaders, share_migration, share_recovery  # noqa: F401
-from . import chart_kafka, chart_secured, chart_upgrades, quarantine, systemd  # noqa: F401
+from . import chart_secured, chart_upgrades, quarantine, systemd  # noqa: F401
 from . import console_relay  # noqa: F401
 from . import console_failures, console_groups  # noqa: F401
 from . import console_access, console_session  # noqa: F401
@@ -49,4 +49,4 @@ from . import tiered_restore  # noqa: F401
 from . import tiered_restore_cases  # noqa: F401
 from . import tiered_restore_damage  # noqa: F401
 from . import tiered_restore_guards  # noqa: F401
-from . import soak  # noqa: F401
+from . import fuzzing, soak  # noqa: F401

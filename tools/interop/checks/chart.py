@@ -13,7 +13,6 @@ from load_balancers import expose
 from pods import http_get
 
 from .confluent import until
-from .released_packages import chart_of
 
 NEEDS = ("helm", "kubernetes", "network", "kcat")
 OPTIONS = {"stage": FRESH, "targets": ("millrace",)}
@@ -36,8 +35,6 @@ ALL_OPTIONS = {"broker": {**ROLE_OPTIONS, "walStorage": {"size": "4Gi"}}, "contr
                "externalAccess": {"enabled": True, "domain": "kafka.example", "loadBalancerSourceRanges": ["10.0.0.0/8"],
                                   "externalTrafficPolicy": "Local", "brokerAnnotations": [{"id": str(id)} for id in range(3)]},
                "networkPolicy": {"clients": [], "metrics": [{"namespaceSelector": {"matchLabels": {"team": "monitoring"}}}]}}
-# The commits of the charts that have been released.
-EARLIER_CHARTS = ("9c65348b", "cab35002", "f3ecabbc")
 
 
 @check("chart: Kubernetes admits its pods as restricted, and small releases serve clients inside and outside", needs=NEEDS, seconds=400,
@@ -155,28 +152,3 @@ def expect_two_brokers(release: ImitatedRelease) -> None:
         expect(re.search(wanted, topics), f"no topic has {wanted}:\n{topics[-1500:]}")
     expect("retention.ms=86400000000" in declare(1, 1, code=1) and "cannot lose any" in release.job_log(), release.job_log())
     expect(pod.is_running(), "a declaration has restarted a broker")
-
-
-@check("chart: releases of earlier charts can be upgraded, and one broker with a controller has transactions", needs=NEEDS, seconds=600,
-       long=True, **OPTIONS)
-def upgrades(context: Context) -> None:
-    with ControlPlane(context.work) as plane, Kubelet(plane, context.target.binary) as kubelet:
-        for commit in EARLIER_CHARTS:
-            archive = chart_of(commit, context.work)
-            for index, flags in enumerate(([], [CLUSTER])):
-                release = Release(plane, f"from-{commit}-{index}")
-                release.apply(*flags, chart=archive)
-                # Kubernetes refuses a change of an immutable field.
-                release.apply("--reuse-values")
-                release.apply("--reuse-values", "--set=rackAwareness.enabled=true,externalAccess.enabled=true,externalAccess.allowInsecure=true")
-                release.apply(*flags, "--set=commonLabels.owner=shop")
-        release = ImitatedRelease(kubelet, "one")
-        release.apply("--set=controller.replicas=1", chart=archive)
-        release.wait_until_ready()
-        release.kcat("-P", stdin="first\n")
-        external = {"enabled": True, "allowInsecure": True, "type": "NodePort", "nodePorts": [30100], "nodeAddressType": "ExternalIP"}
-        release.apply("--set=controller.replicas=1", values={"externalAccess": external})
-        release.wait_until_ready()
-        release.kcat("-P", "-X", "transactional.id=one", stdin="second\n")
-        expect_external_clients(expose(kubelet, "one"), "third")
-        expect_records(release.kcat("-C", "-e"), ["first", "second", "third"])

@@ -3,9 +3,10 @@
 import json
 import time
 
+import containerd
 from check import Context, expect
 from client import run
-from helm_release import CLUSTER, NAME, expect_records
+from helm_release import CLUSTER, KAFKA, NAME, expect_records
 from running_release import CONTROLLERS, RunningRelease
 
 from .applications import Numbers, expect_numbers
@@ -102,3 +103,16 @@ def expect_lagging_broker_is_not_ready(release: RunningRelease) -> None:
     expect(release.get(2, "/readyz")[0] == 200, "only the chart's probe must fail")
     run(["iptables", "--delete", *rule])
     release.until(lambda: all(map(release.is_ready, range(3))), "the broker stays behind")
+
+
+@on_kubernetes("chart upgrades: brokers and Kafka's controllers restart in turn, and millrace replaces these", needs=("jars",))
+def cluster_with_kafka(context: Context, release: RunningRelease) -> None:
+    containerd.load_kafka()
+    start_brokers_first(release, CLUSTER, NO_PAUSE, KAFKA)
+    numbers = Numbers(context, "orders", 3)
+    for flags in ([restart(1)], [restart(1), "--set=controller.kind=millrace"], [restart(1)]):
+        release.apply(CLUSTER, NO_PAUSE, *flags)
+        release.wait_until_ready()
+    [container] = release.pod("controller-0")["spec"]["containers"]
+    expect("httpGet" in container["readinessProbe"], "the new controllers do not wait for each other")
+    expect_numbers(context, numbers)

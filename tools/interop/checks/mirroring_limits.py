@@ -33,6 +33,8 @@ def many_partitions(context: Context) -> None:
         # The sizing page allows this for the responses. The partitions get no allowance, although they take about 100 MiB.
         limit = (memory.RSS_MAX + memory.MEMORY_BYTES // 8) // memory.MIB
         expect(peak <= limit, f"{peak} MiB of memory, limit {limit} MiB")
+        # A shutdown writes three files for each partition.
+        expect([copy.stop(120), source.stop(120)] == [0, 0], "a broker has not stopped cleanly")
 
 
 @check("mirroring: nodes of release 0.4 prevent a mirror, and serve its topics after it is deleted", **LONG)

@@ -6,6 +6,7 @@ It has its own namespaces and cgroups, and no route out. The root file system an
 import os
 import select
 import signal
+import tempfile
 import traceback
 from collections.abc import Callable
 from pathlib import Path
@@ -125,7 +126,8 @@ def enter(work: Path) -> None:
         (work / path).mkdir(parents=True)
         run(["mount", "--bind", work / path, f"/{path}"])
     run(["mount", "-o", "remount,bind,ro", "/"])
-    os.environ["TMPDIR"] = "/run"
+    # Python reads the variable only once.
+    os.environ["TMPDIR"] = tempfile.tempdir = "/run"
     run(["ip", "link", "set", "lo", "up"])
 
 

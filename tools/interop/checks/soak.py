@@ -20,7 +20,7 @@ from .releases import BUILD_SECONDS, OURS
 from .soak_cluster import SoakCluster, expect_no_errors
 from .soak_load import Load
 from .soak_logs import PARTITIONS
-from .soak_resources import Resources, disable_huge_pages
+from .soak_resources import Resources, disable_huge_pages, fill_receive_buffers
 
 SECONDS = 60 * int(os.environ.get("INTEROP_SOAK_MINUTES", "60"))
 # No further round begins this close to the end, so that the checkers still write during its failures.
@@ -97,6 +97,7 @@ def soak(context: Context) -> None:
         confluent.until(lambda: any(cluster.bucket.rglob("*.log")), "the old release uploads nothing", 120)
         failures.upgrade()
         load.start_mirror()
+        fill_receive_buffers(cluster)
         resources, rounds = Resources(context, cluster), 0
         load.repeat(10, resources.sample)
         while not rounds or time.monotonic() < deadline - ROUND_SECONDS:

@@ -24,7 +24,7 @@ TRANSACTION_USER = "millrace-verify"
 BOUNDS = {
     "millrace.memory.bytes": 64 * MIB, "millrace.read.cache.bytes": 8 * MIB, "millrace.segment.recycle.ms": 30_000,
     "log.retention.check.interval.ms": 5000, "log.segment.delete.delay.ms": 5000, "log.cleaner.backoff.ms": 5000,
-    "share.coordinator.state.topic.prune.interval.ms": 30_000,
+    "share.coordinator.state.topic.prune.interval.ms": 30_000, "max.incremental.fetch.session.cache.slots": 70,
     **{f"{topic}.{name}": value for topic in ("offsets.topic", "transaction.state.log", "share.coordinator.state.topic")
        for name, value in (("num.partitions", 3), ("segment.bytes", MIB))},
 }

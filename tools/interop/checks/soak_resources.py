@@ -11,6 +11,7 @@ from pathlib import Path
 
 from check import Context, expect
 
+from . import confluent
 from .soak_cluster import LOG_USER, MIB, SoakCluster
 
 # The time until the caches are full, and retention and compaction keep up.
@@ -23,6 +24,17 @@ PR_SET_THP_DISABLE = 41
 def disable_huge_pages() -> None:
     """Child processes inherit this. Otherwise khugepaged can double their resident memory at any time, which looks like a leak."""
     expect(ctypes.CDLL(None).prctl(*map(ctypes.c_ulong, (PR_SET_THP_DISABLE, 1, 0, 0, 0))) == 0, "cannot disable huge pages")
+
+
+def fill_receive_buffers(cluster: SoakCluster) -> None:
+    """Each shard of the survivor has 4 MiB of them. The small requests of the load would take hours to touch all their pages."""
+    from confluent_kafka.admin import NewTopic
+    topic, replicas = "bulk", [[cluster.survivor.id]] * 42
+    confluent.wait_for_all(cluster.admin.create_topics([NewTopic(topic, len(replicas), replica_assignment=replicas)]))
+    for partition in range(len(replicas)):
+        # Larger requests would bypass the buffers.
+        confluent.produce(cluster, topic, [(partition, bytes(62_000))] * 80, **{"batch.num.messages": 1})
+    confluent.wait_for_all(cluster.admin.delete_topics([topic]))
 
 
 def disk_use(owner: str, directories: Iterable[Path]) -> dict[str, float]:

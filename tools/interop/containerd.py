@@ -42,7 +42,7 @@ def load_pause() -> None:
 
 
 def load_kafka() -> None:
-    """Stands for the image of Apache Kafka. It has the same jars at the same place."""
+    """Loads a substitute for Apache Kafka's image, with the same jars at the same path."""
     java = Path(shutil.which("java") or "java").resolve().parents[1]
     load_files(f"apache/kafka:{provision.KAFKA_VERSION}", {"Env": [f"PATH={java}/bin"]}, "--exclude=src.zip",
                *(java / name for name in ("bin", "conf", "lib")), *libraries(java / "bin/java", java / "lib/server/libjvm.so"),

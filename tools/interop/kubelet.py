@@ -1,4 +1,4 @@
-"""Stands for the scheduler, the kubelets and the DNS of a `ControlPlane`, for the gate, which has no time for `Kubernetes`."""
+"""Imitates the scheduler, the kubelets and DNS for a `ControlPlane`, because real Kubernetes is too slow for the gate."""
 
 import contextlib
 import signal

@@ -1,6 +1,6 @@
 """Runs the containers of a pod, with its address, its volumes, its user and a read-only root file system.
 
-The programs of this machine stand for the images, and a hosts file for the cluster's DNS. Hooks, resource limits, seccomp profiles and
+Local programs replace the images, and a hosts file replaces the cluster's DNS. Hooks, resource limits, seccomp profiles and
 network policies are not applied.
 """
 

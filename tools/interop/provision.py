@@ -395,7 +395,7 @@ def overlay():
 
 
 def qemu() -> None:
-    """Emulated machines, and the tools that assemble their systems from Debian"s packages."""
+    """Emulated machines, and the tools that assemble their systems from Debian's packages."""
     if "VERSION_CODENAME=bookworm" not in Path("/etc/os-release").read_text():
         raise Unsupported("the kernel 6.1 comes from the packages of Debian 12")
     for command, apt_name in {"qemu-system-x86_64": "qemu-system-x86", "qemu-system-aarch64": "qemu-system-arm", "depmod": "kmod",

@@ -32,6 +32,7 @@ pub use crate::admission::{Admission, Admitted, Client};
 use crate::host::Host;
 use crate::login_throttle::LoginThrottle;
 use crate::monitor::Monitor;
+#[doc(hidden)]
 pub use crate::records::JsonFilter;
 use crate::registry::Registry;
 use crate::sessions::Sessions;

@@ -46,6 +46,7 @@ impl NameRules {
     }
 
     /// Maps a principal. The error continues a sentence about it.
+    #[doc(hidden)]
     pub fn user_of(&self, principal: &str, default_realm: Option<&str>) -> Result<String, String> {
         let is_simple = |text: &str| !text.contains(['/', '@']);
         let (name, realm) = principal.rsplit_once('@').ok_or("has no realm")?;

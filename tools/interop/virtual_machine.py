@@ -93,7 +93,11 @@ class VirtualMachine:
     def __enter__(self) -> Self:
         with self.log.open("wb") as log:
             self.process = subprocess.Popen(self.command(), stdin=subprocess.PIPE, stdout=log, stderr=log, cwd=self.work, bufsize=0)
-        self.await_output("the machine has booted")
+        try:
+            self.await_output("the machine has booted")
+        except BaseException:
+            self.__exit__()
+            raise
         return self
 
     def __exit__(self, *_: object) -> None:

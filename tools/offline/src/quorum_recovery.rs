@@ -290,7 +290,7 @@ fn print_next_steps(
         "  4. Partitions stay offline if their last leader is lost. Accept the longest remaining log with millrace-tools leader-election --election-type unclean.",
         "  5. Bring quarantined records back: millrace-tools storage quarantine lists them, and storage adopt appends them.",
         "  6. Retention is suspended. Check the retention and the cleanup.policy of all topics, and then run millrace-tools configs --alter --broker-defaults --delete-config millrace.retention.suspended.",
-        "Never start another controller with its old metadata directory.",
+        "Never start another controller with its old metadata directory. Only one that you have restored from a backup can keep it.",
     ] {
         writeln!(out, "{line}")?;
     }

@@ -96,7 +96,7 @@ fn unreachable_records_after_corruption_are_reported() {
         2 * second
     );
     assert!(text.contains(&damage), "{text}");
-    assert!(text.contains("offsets 24..40: missing although they had been flushed"), "{text}");
+    assert!(text.contains("offsets 24..40: unreadable although they had been flushed"), "{text}");
 }
 
 #[test]

@@ -101,7 +101,7 @@ pub(super) async fn add_topics(
         if let Some(first) = prepared.warnings.first().filter(|_| !request.accepts_loss) {
             let count = prepared.warnings.len();
             return Err(format!(
-                "{count} partitions have records that the source lacks, which --accept-loss quarantines ({first})"
+                "this cluster has records that the source lacks, which --accept-loss quarantines (partitions: {count}; {first})"
             ));
         }
     }

@@ -320,8 +320,9 @@ fn check_end(
 ) -> io::Result<()> {
     let end = end.unwrap_or_default();
     let missing = context.recovery_point.filter(|point| *point > end);
+    let state = if corruption.is_some() { "unreadable" } else { "missing" };
     let missing = missing
-        .map(|point| format!("offsets {end}..{point}: missing although they had been flushed"));
+        .map(|point| format!("offsets {end}..{point}: {state} although they had been flushed"));
     let found: Vec<_> = corruption.into_iter().chain(missing).collect();
     if found.is_empty() {
         return Ok(());

@@ -12,6 +12,7 @@ use crate::partition::{NamedPartition, by_topic};
 pub const PROTOCOL_TYPE: &str = "consumer";
 /// The name of the only assignor.
 pub const RANGE_ASSIGNOR: &str = "range";
+const TOPIC_NAME_BYTES_MAX: usize = 249;
 
 message! {
     /// The topics that a member wants to read.
@@ -64,6 +65,10 @@ pub fn decode_assignment(bytes: Bytes) -> Result<Vec<NamedPartition>, DecodeErro
         return Ok(Vec::new());
     }
     let assignment = ConsumerProtocolAssignment::decode(0, &mut Reader::trusted(bytes))?;
+    // Any member can have written these names, and each partition gets a copy.
+    if assignment.topics.iter().any(|topic| topic.name.len() > TOPIC_NAME_BYTES_MAX) {
+        return Err(DecodeError::Budget);
+    }
     let partitions = assignment.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|index| NamedPartition::new(&topic.name, *index))
     });

@@ -34,6 +34,7 @@ pub const TARGETS: &[Target] = &[
     wire::FRAMES,
     wire::REQUESTS,
     wire::RESPONSES,
+    wire::ASSIGNMENTS,
     authentication::SASL,
     authentication::TOKENS,
     authentication::CERTIFICATES,

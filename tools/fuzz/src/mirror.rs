@@ -36,7 +36,7 @@ use crate::damage::Damage;
 use crate::records::plain_batch;
 use crate::texts::load_settings;
 
-/// A broker mirrors another one, pauses, resumes and fails over. It has to answer all requests, and to accept records for its own topic.
+/// A broker mirrors another one, pauses, resumes, fails over and follows again. It has to answer all requests, and to accept records for its own topic.
 pub const MIRROR: Target = Target {
     name: "mirror",
     seeds: Damage::seeds,
@@ -201,7 +201,8 @@ impl Client {
             ("mirror.fetchers", "1"),
         ]
         .map(|(name, value)| MirrorSetting { name: name.into(), value: Some(value.into()) });
-        let pattern = (action == MirrorRequest::START).then(|| ".*".into());
+        let starts = matches!(action, MirrorRequest::START | MirrorRequest::REVERSE);
+        let pattern = starts.then(|| ".*".into());
         self.call(MirrorRequest {
             settings: settings.into(),
             pattern,
@@ -231,6 +232,7 @@ async fn operate(env: &Env, damage: &Damage) {
             source.produce(topic, action.into()).await;
         }
     }
+    destination.mirror(MirrorRequest::RECOVER).await;
     destination.mirror(MirrorRequest::SURVEY).await;
     destination.mirror(MirrorRequest::STOP).await;
     let report = destination.mirror(MirrorRequest::DESCRIBE).await;
@@ -238,6 +240,7 @@ async fn operate(env: &Env, damage: &Damage) {
     let copied =
         partitions.filter(|it| it.copied_offset > 0 && it.copied_offset == it.source_offset);
     assert!(!damage.is_none() || copied.count() == TOPICS.len(), "{report:?}");
+    destination.mirror(MirrorRequest::REVERSE).await;
     destination.produce("local", 0).await;
 }
 

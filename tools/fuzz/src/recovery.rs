@@ -5,6 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use millrace_base::limits::BLOCK_BYTES;
+use millrace_engine::log::end_mark::{EndMark, HeaderSignature, MARK_KEY, MarkKey};
 use millrace_engine::log::offset_checkpoint::LogOffsets;
 use millrace_engine::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
 use millrace_engine::partition::RecoveredLog;
@@ -22,6 +24,7 @@ use crate::{Target, split_flags};
 
 const DIR: &str = "/d/orders-0";
 const TOPIC_ID: Uuid = Uuid(7);
+const KEY: MarkKey = MarkKey(7);
 /// Files of the partition, in the order of the input's parts. Parts after them are redo records.
 const FILES: [&str; 9] = [
     "00000000000000000000.log",
@@ -56,6 +59,23 @@ fn split_parts(mut input: &[u8]) -> Vec<&[u8]> {
         input = later;
     }
     parts
+}
+
+/// Makes a recycled file of a segment. Its last bytes choose the fields of the mark, which gets a valid signature.
+fn add_end_mark(log: &mut Vec<u8>) {
+    let Some(fields) = log.as_rchunks().1.last_chunk() else { return };
+    let [flushed, end, end_offset, is_torn] = fields.map(u16::from_be_bytes);
+    log.resize(log.len().next_multiple_of(BLOCK_BYTES), 0);
+    let mut signature = HeaderSignature::new(KEY);
+    signature.feed(log.get(flushed.into()..end.into()).unwrap_or_default());
+    let mark = EndMark {
+        flushed: flushed.into(),
+        end: end.into(),
+        end_offset: end_offset.cast_signed().into(),
+        headers: signature.finish() ^ u64::from(is_torn & 1),
+    };
+    log.extend(mark.encode(KEY, log.len() as u64));
+    log.resize(log.len().next_multiple_of(BLOCK_BYTES), 0);
 }
 
 /// What must not change when the partition is opened again: start and end, number of segments, and bytes.
@@ -122,6 +142,10 @@ fn fuzz_partition(input: &[u8]) {
             }
         }
     }
+    if flags & 128 != 0 {
+        let files = parts.iter_mut().enumerate();
+        files.filter(|(at, _)| LOGS.contains(at)).for_each(|(_, log)| add_end_mark(log));
+    }
     let sim = Sim::new(1);
     let env = sim.env(0);
     let test = async move {
@@ -132,6 +156,8 @@ fn fuzz_partition(input: &[u8]) {
         env.write_file_atomically(&dir.join(PARTITION_METADATA), metadata.clone())
             .await
             .expect("a new file");
+        let key = KEY.to_text().into();
+        env.write_file_atomically(&dir.join(MARK_KEY), key).await.expect("a new file");
         for (name, part) in FILES.iter().zip(&parts).filter(|(_, part)| !part.is_empty()) {
             let bytes = match *name {
                 // The topic id must match, or the directory would be renamed.
@@ -190,8 +216,14 @@ fn seeds() -> Vec<Vec<u8>> {
     let epochs = b"0\n1\n0 0\n";
     let index = [0, 0, 0, 5, 0, 0, 0, 200];
     let torn = [&log[..log.len() - 50], &[0; 400]].concat();
+    let recycled = |is_torn| {
+        let fields = [0, u16::try_from(log.len()).expect("small"), 15, is_torn];
+        [&log, &log, fields.map(u16::to_be_bytes).as_flattened()].concat()
+    };
     vec![
         join(0, &[&log]),
+        join(128, &[&recycled(0)]),
+        join(128, &[&recycled(1), b"", b"", b"", b"", b"", b"", b"", b"", &log]),
         join(2, &[&log, &index, b"", b"", b"", epochs]),
         join(0, &[&torn, b"", b"", b"", b"", epochs]),
         join(1, &[&log[..log.len() / 2], b"", b"", b"", b"", b"", b"", b"", b"", &log[16..]]),

@@ -4,6 +4,9 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use millrace::for_each_request;
 use millrace::net::session::{NextStep, Session};
+use millrace_base::limits::TOPIC_NAME_CHARS_MAX;
+use millrace_client::consumer_protocol::{decode_assignment, encode_assignment};
+use millrace_client::partition::NamedPartition;
 use millrace_formats::codec::{EncodeError, Message, Reader, Sampler};
 use millrace_protocol::frame::{SIZE_BYTES, frame_size, request_frame};
 use millrace_protocol::header::get_response_header;
@@ -42,6 +45,30 @@ pub const RESPONSES: Target = Target {
     run: fuzz_responses,
     memory_bytes_max: |input| 40 * input + 256 * 1024,
 };
+
+/// Decodes what the leader of a classic group has assigned, as the console and the commands do.
+pub const ASSIGNMENTS: Target = Target {
+    name: "assignments",
+    seeds: assignment_seeds,
+    run: fuzz_assignments,
+    // Each index of four bytes gets a copy of its topic's name, twice.
+    memory_bytes_max: |input| 200 * input + 256 * 1024,
+};
+
+fn assignment_seeds() -> Vec<Vec<u8>> {
+    let seed = |(name_bytes, partitions)| {
+        let name = "t".repeat(name_bytes);
+        let assigned = Vec::from_iter((0..partitions).map(|it| NamedPartition::new(&name, it)));
+        encode_assignment(&assigned).to_vec()
+    };
+    [(1, 0), (6, 3), (TOPIC_NAME_CHARS_MAX, 100), (4_000, 1_000)].map(seed).into()
+}
+
+fn fuzz_assignments(input: &[u8]) {
+    let Ok(mut assigned) = decode_assignment(Bytes::copy_from_slice(input)) else { return };
+    assigned.sort_unstable();
+    assert_eq!(decode_assignment(encode_assignment(&assigned)), Ok(assigned));
+}
 
 /// Splits `stream` by the frame sizes alone. The flag tells whether an invalid size ends the
 /// stream.

@@ -82,6 +82,7 @@ fuzz_tests! {
     frames "frames" 15_000
     requests "requests" 15_000
     answers "answers" 15_000
+    assignments "assignments" 5_000
     sasl "sasl" 15_000
     tokens "tokens" 15_000
     certificates "certificates" 15_000

@@ -100,8 +100,7 @@ def javascript(files: list[Path]) -> Iterator[Command]:
                "--module", "nodenext", "--typeRoots", modules / "@types", *sources]
 
 
-def console(files: list[Path]) -> Iterator[Command]:
-    """The console's page has packages and settings of its own. Its committed assets must equal a fresh build."""
+def console_modules() -> Path:
     modules = CONSOLE / "node_modules"
 
     def build() -> None:
@@ -109,6 +108,12 @@ def console(files: list[Path]) -> Iterator[Command]:
         provision.run(["npm", "ci", "--no-audit", "--no-fund"], cwd=CONSOLE)
 
     provision.once(modules, provision.digest(CONSOLE / "package.json", CONSOLE / "package-lock.json"), build)
+    return modules
+
+
+def console(files: list[Path]) -> Iterator[Command]:
+    """The console's page has packages and settings of its own. Its committed assets must equal a fresh build."""
+    modules = console_modules()
     yield [modules / ".bin" / "eslint", "--config", CONSOLE / "eslint.config.mjs", *files]
     yield [modules / ".bin" / "tsc", "--project", CONSOLE]
     yield ["node", CONSOLE / "build.mjs", "--check"]

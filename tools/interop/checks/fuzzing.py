@@ -1,11 +1,12 @@
-"""Each target of `tools/fuzz` with coverage guidance."""
+"""Each target of `tools/fuzz` with coverage guidance, and the decoders of the console's page without."""
 
 import functools
 import re
 
-from check import Context, check, expect
+from check import SEED, Context, check, expect
 from client import run
-from provision import ROOT
+from lint import CONSOLE, console_modules
+from provision import HERE, ROOT
 
 from .packages import HOURS, ONLY, USER_ENVIRONMENT
 
@@ -21,3 +22,11 @@ def fuzz(target: str, context: Context) -> None:
 
 for corpus in sorted(FUZZ.glob("corpus/*.txt")):
     check(f"fuzz: {corpus.stem} for ten minutes", long=True, seconds=3 * HOURS, **ONLY)(functools.partial(fuzz, corpus.stem))
+
+
+@check("fuzz: the console's Avro and Protobuf for ten minutes", long=True, seconds=HOURS, **ONLY)
+def schemas(context: Context) -> None:
+    bundle = context.work / "content.mjs"
+    run([console_modules() / ".bin/esbuild", CONSOLE / "src/decode/content.ts", "--bundle", "--format=esm", f"--outfile={bundle}"])
+    summary, _ = run(["node", "--max-old-space-size=256", HERE / "schema_fuzzer.mjs", bundle, SECONDS, SEED], seconds=SECONDS + 120)
+    context.note(summary.strip())

@@ -16,6 +16,7 @@ from .packages import HOURS, only_file, release_packages, unpack
 TOPIC, PARTITIONS, RECORDS = "orders", 30, 600
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 CGROUP, LIMIT_MIB = "/sys/fs/cgroup/broker", 4096
+HAS_NO_ERRORS = "! grep ' ERROR ' /log"
 
 
 def start_broker(machine: VirtualMachine) -> str:
@@ -65,7 +66,7 @@ class Writer:
         for partition, found in enumerate(confluent.read_partitions(self.machine, TOPIC, PARTITIONS, COMMAND_SECONDS)):
             acknowledged = sorted((it.offset(), it.value()) for it in self.reports if it.partition() == partition)
             expect(found == acknowledged, f"partition {partition} has {len(found)} records that are not the {len(acknowledged)} written")
-        self.machine.run("! grep ' ERROR ' /log")
+        self.machine.run(HAS_NO_ERRORS)
 
 
 def survives_crashes(architecture: str, context: Context) -> None:
@@ -77,7 +78,7 @@ def survives_crashes(architecture: str, context: Context) -> None:
         confluent.create(machine, TOPIC, PARTITIONS)
         writer = Writer(machine)
         writer.send()
-        machine.run("kill -KILL $broker && ! wait $broker")
+        machine.run(f"kill -KILL $broker && ! wait $broker && {HAS_NO_ERRORS}")
         expect_platform(machine, start_broker(machine))
         writer.expect_all()
         writer.send()

@@ -108,6 +108,7 @@ def soak(context: Context) -> None:
         context.note(f"{rounds} rounds of failures")
         time.sleep(max(0, deadline - time.monotonic()))
         load.finish()
+        expect_healthy(cluster)
         expect(sum(cluster.metric(node, "millrace_tiering_downloads_total") for node in cluster.nodes), "nothing was read from the bucket")
         codes = cluster.stop()
         expect(codes == dict.fromkeys(cluster.brokers, 0), f"exit codes: {codes}")

@@ -12,6 +12,7 @@ from target import Broker
 from . import confluent, mirror, reassignments
 from .cluster import SETTINGS as SHORT_TIMEOUTS
 from .console_cluster import SCRAM, USERS, SecuredCluster
+from .monitoring import probe
 from .releases import FIRST_WITH_QUORUM, program_of
 from .secured import allow_own_names, jaas, password, set_password
 from .tiered_operations import metric
@@ -77,7 +78,9 @@ class SoakCluster(SecuredCluster):
         self.tool("configs", "--alter", "--topic", topic, "--add-config", "remote.storage.enable=true,local.retention.ms=10000")
 
     def metric(self, node: Node, name: str) -> float:
-        return metric(int(self.admin_addresses[node.id].split(":")[1]), name)
+        port = int(self.admin_addresses[node.id].split(":")[1])
+        expect(f"# TYPE {name} " in probe(port, "/metrics")[1], f"node {node.id} has no metric {name}")
+        return metric(port, name)
 
 
 def expect_no_errors(node: Broker) -> None:

@@ -86,6 +86,12 @@ class Log:
             self.expect_record(partition, offset, message.timestamp()[1], message.key(), message.value())
             self.positions[partition] += 1
 
+    def start_offset(self, partition: int) -> int:
+        from confluent_kafka import TopicPartition
+        from confluent_kafka.admin import OffsetSpec
+        [found] = self.cluster.admin.list_offsets({TopicPartition(self.topic, partition): OffsetSpec.earliest()}).values()
+        return found.result().offset
+
     def audit(self) -> int:
         """Reads the topic from its start. Returns how many records have been removed, each of which must have been due."""
         consumed, stored, removed = list(self.positions), [[] for _ in range(PARTITIONS)], 0
@@ -103,6 +109,9 @@ class Log:
             if self.is_compacted:
                 found, wanted = live_offsets(offsets), live_offsets(written)
                 expect(found == wanted, f"{name} has lost {sorted(wanted - found)[:10]}, and resurrected {sorted(found - wanted)[:10]}")
+            elif (hole := max(missing, default=0)) > offsets[0]:
+                # Retention can overtake the reader.
+                expect(hole < self.start_offset(partition), f"{name} has a hole at {hole}")
             removed += len(missing)
         return removed
 

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use millrace::cli::Cli;
 use millrace::config::resource_limits::ResourceLimits;
 use millrace::launch;
-use millrace_io::memory;
+use millrace_io::{memory, ring};
 use mimalloc::MiMalloc;
 
 #[global_allocator]
@@ -43,11 +43,11 @@ unsafe impl GlobalAlloc for Allocator {
     }
 }
 
-/// Makes the allocator return freed memory of the calling thread to the operating system.
+/// Takes its free pages from the calling thread. The system gets them `at_once`, or else if no other thread needs them soon.
 #[expect(unsafe_code, reason = "the allocator is written in C")]
-fn release_free_memory() {
+fn release_free_memory(at_once: bool) {
     // SAFETY: `mi_collect` may be called at any time from any thread.
-    unsafe { libmimalloc_sys::mi_collect(true) }
+    unsafe { libmimalloc_sys::mi_collect(at_once) }
 }
 
 /// Partly used huge pages of 2 MiB take 30 to 50 MiB, which a lower memory limit cannot spare. Bytes.
@@ -67,6 +67,7 @@ fn avoid_wasteful_huge_pages() {
 fn main() -> ExitCode {
     millrace_security::sasl::kerberos::adopt_java_configuration();
     avoid_wasteful_huge_pages();
-    memory::set_allocator_trim(release_free_memory);
+    memory::set_allocator_trim(|| release_free_memory(true));
+    ring::on_idle_helper(|| release_free_memory(false));
     launch::run(&Cli::from_arguments())
 }

@@ -6,9 +6,10 @@ use std::cell::OnceCell;
 use std::io;
 use std::io::Write;
 use std::rc::Rc;
-use std::sync::Arc;
-use std::sync::mpsc::{self, Sender};
+use std::sync::mpsc::{self, Receiver, Sender};
+use std::sync::{Arc, OnceLock};
 use std::thread;
+use std::time::Duration;
 
 use super::core::Ring;
 use super::descriptor::SharedFd;
@@ -16,6 +17,28 @@ use super::sys;
 
 type Job<T = ()> = Box<dyn FnOnce() -> T + Send>;
 type AnyResult = Box<dyn Any + Send>;
+
+/// A thread is idle after this time without a job. By then, the shard has dropped most of its results.
+const IDLE_TIME: Duration = Duration::from_secs(1);
+
+static ON_IDLE: OnceLock<fn()> = OnceLock::new();
+
+/// Registers a function that each helper thread calls when it becomes idle. Later registrations are ignored.
+pub fn on_idle_helper(hook: fn()) {
+    ON_IDLE.get_or_init(|| hook);
+}
+
+fn serve(jobs: &Receiver<Job>) {
+    for first in jobs {
+        first();
+        while let Ok(next) = jobs.recv_timeout(IDLE_TIME) {
+            next();
+        }
+        if let Some(hook) = ON_IDLE.get() {
+            hook();
+        }
+    }
+}
 
 /// How a helper thread competes with shards for processors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,9 +85,7 @@ impl BlockingThread {
             if let Err(error) = prepare() {
                 tracing::warn!(%error, name, "computations compete with a shard for its processor, and may delay it");
             }
-            for job in receiver {
-                job();
-            }
+            serve(&receiver);
         })?;
         Ok(self.jobs.get_or_init(|| sender))
     }
@@ -103,5 +124,32 @@ impl BlockingThread {
         let done: SharedFd = Rc::new(done);
         self.ring.retry(async || self.ring.await_event(Rc::clone(&done)).await.0.unit()).await?;
         result.try_recv().map_err(|_| thread_gone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use super::*;
+
+    thread_local!(static EVENTS: RefCell<Option<Sender<&'static str>>> = const { RefCell::new(None) });
+
+    fn report(event: &'static str) {
+        EVENTS.with_borrow(|events| events.iter().for_each(|it| it.send(event).unwrap()));
+    }
+
+    #[test]
+    fn thread_calls_the_hook_once_after_a_series_of_jobs() {
+        on_idle_helper(|| report("idle"));
+        let ((jobs, queue), (events, seen)) = (mpsc::channel::<Job>(), mpsc::channel());
+        jobs.send(Box::new(|| EVENTS.set(Some(events)))).unwrap();
+        jobs.send(Box::new(|| report("job"))).unwrap();
+        thread::Builder::new().spawn(move || serve(&queue)).unwrap();
+        let next = || seen.recv_timeout(60 * IDLE_TIME).ok();
+        assert_eq!([next(), next()], [Some("job"), Some("idle")]);
+        jobs.send(Box::new(|| report("later job"))).unwrap();
+        drop(jobs);
+        assert_eq!([next(), next(), next()], [Some("later job"), Some("idle"), None]);
     }
 }

@@ -41,6 +41,7 @@ mod waiting;
 mod wake;
 mod whole_flush;
 
+pub use self::blocking::on_idle_helper;
 pub use self::buffered::uses_buffered_files;
 pub use self::core::Ring;
 pub use self::env::RingEnv;

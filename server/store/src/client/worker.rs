@@ -17,6 +17,8 @@ use crate::{Pending, StoreConfig, StoreError};
 const NICENESS: i32 = 10;
 /// For the files of a directory, and for resolving host names.
 const BLOCKING_THREADS_MAX: usize = 16;
+/// These threads take turns. With Tokio's 10 s, two requests a second would keep them all, each with megabytes of freed buffers.
+const BLOCKING_IDLE_TIME: Duration = Duration::from_millis(100);
 /// For a request with its retries, in addition to [`transfer_time`].
 const REQUEST_TIME: Duration = Duration::from_secs(45);
 /// For joining the parts of an upload, which S3 documents as taking up to several minutes.
@@ -44,6 +46,7 @@ impl Worker {
         let runtime = Builder::new_current_thread()
             .enable_all()
             .max_blocking_threads(BLOCKING_THREADS_MAX)
+            .thread_keep_alive(BLOCKING_IDLE_TIME)
             .thread_name("store-blocking")
             .build()?;
         let (handle, (alive, dropped)) = (runtime.handle().clone(), oneshot::channel());

@@ -223,6 +223,8 @@ fn seeds() -> Vec<Vec<u8>> {
     vec![
         join(0, &[&log]),
         join(128, &[&recycled(0)]),
+        join(128, &[&recycled(1)]),
+        // The redo record follows a gap, and repeats the offsets of the file.
         join(128, &[&recycled(1), b"", b"", b"", b"", b"", b"", b"", b"", &log]),
         join(2, &[&log, &index, b"", b"", b"", epochs]),
         join(0, &[&torn, b"", b"", b"", b"", epochs]),

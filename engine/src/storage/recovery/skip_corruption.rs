@@ -65,6 +65,14 @@ impl<F: File> ScannedSegment<F> {
                         corruption_error("recover", &self.path, reason)
                     })?;
                     let offset = first_offset(&header, &bytes);
+                    if offset < self.next_offset {
+                        let reason = format!(
+                            "the write-ahead log continues it with offset {offset}, but it already reaches {}: \
+                             restore the file that belongs to this log directory",
+                            self.next_offset
+                        );
+                        return Err(corruption_error("recover", &self.path, reason));
+                    }
                     self.skip_corrupt_range(record.position, offset);
                 }
                 (None, None) => return Ok(()),

@@ -32,9 +32,11 @@ def expect_platform(machine: VirtualMachine, log: str) -> None:
     expect(machine.run("cat /sys/block/nvme0n1/queue/logical_block_size") == str(SECTOR_BYTES), "the disk has other sectors")
     for text in (f"processors: {PROCESSORS}, cores: {PROCESSORS}, NUMA nodes: {NODES}; shards: {PROCESSORS - 1}", f"of {LIMIT_MIB} MiB"):
         expect(text in log, f"the log lacks `{text}`:\n{log}")
-    pinned = set(re.findall(r"^Cpus_allowed_list:\s(\d+)$", machine.run("grep -h _list /proc/$broker/task/*/status"), re.MULTILINE))
+    # Threads and descriptors come and go.
+    lists = machine.run("cat /proc/$broker/task/*/status 2>/dev/null | grep _list")
+    pinned = set(re.findall(r"^Cpus_allowed_list:\s(\d+)$", lists, re.MULTILINE))
     expect(len(pinned) == PROCESSORS - 1, f"threads are pinned to {pinned}")
-    rings = int(machine.run("ls -l /proc/$broker/fd | grep -c io_uring"))
+    rings = int(machine.run("ls -l /proc/$broker/fd 2>/dev/null | grep -c io_uring"))
     expect(rings >= PROCESSORS - 1, f"the broker has {rings} rings:\n{log}")
     machine.run("wget -q -O - http://127.0.0.1:9644/metrics | grep -x 'millrace_buffered_files 0'")
 

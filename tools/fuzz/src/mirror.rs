@@ -36,7 +36,8 @@ use crate::damage::Damage;
 use crate::records::plain_batch;
 use crate::texts::load_settings;
 
-/// A broker mirrors another one, pauses, resumes, fails over and follows again. It has to answer all requests, and to accept records for its own topic.
+/// A broker mirrors another one, pauses, resumes, fails over and attempts a reversal. It has to answer all requests, and to
+/// accept records for its own topic.
 pub const MIRROR: Target = Target {
     name: "mirror",
     seeds: Damage::seeds,

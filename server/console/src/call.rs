@@ -49,7 +49,9 @@ impl<'a> Call<'a> {
             Some(_) => return Err(ApiError::invalid("The field preview must be true or false.")),
         };
         let confirm = take("confirm").and_then(|name| name.as_str().map(str::to_owned));
-        Ok(Self { console, user, is_preview, confirm, query: parse_query(query)?, body })
+        let query = parse_query(query)
+            .ok_or_else(|| ApiError::invalid("The query is not URL-encoded UTF-8."))?;
+        Ok(Self { console, user, is_preview, confirm, query, body })
     }
 
     /// A decoded parameter of the query.

@@ -124,14 +124,16 @@ fn structure_bytes(json: &[u8]) -> usize {
     total
 }
 
-pub(crate) fn parse_query(query: &str) -> Result<Vec<(String, String)>, ApiError> {
+/// Returns `None` unless the query is URL-encoded UTF-8.
+#[doc(hidden)]
+#[must_use]
+pub fn parse_query(query: &str) -> Option<Vec<(String, String)>> {
     let mut pairs = Vec::new();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        let pair = decode(name).zip(decode(value));
-        pairs.push(pair.ok_or_else(|| ApiError::invalid("The query is not URL-encoded UTF-8."))?);
+        pairs.push((decode(name)?, decode(value)?));
     }
-    Ok(pairs)
+    Some(pairs)
 }
 
 fn decode(text: &str) -> Option<String> {
@@ -156,7 +158,7 @@ mod tests {
         let pairs = parse_query("a=%C3%a9+%2B=&&b").unwrap();
         assert_eq!(pairs, [("a".into(), "é +=".into()), ("b".into(), String::new())]);
         for query in ["a=%", "a=%4", "a=%+1", "a=%ff", "%é=1"] {
-            assert!(parse_query(query).is_err(), "{query}");
+            assert!(parse_query(query).is_none(), "{query}");
         }
     }
 

@@ -33,7 +33,7 @@ use crate::host::Host;
 use crate::login_throttle::LoginThrottle;
 use crate::monitor::Monitor;
 #[doc(hidden)]
-pub use crate::records::JsonFilter;
+pub use crate::records::{Cursor, JsonFilter};
 use crate::registry::Registry;
 use crate::sessions::Sessions;
 use crate::settings::Settings;

@@ -36,8 +36,8 @@ use crate::damage::Damage;
 use crate::records::plain_batch;
 use crate::texts::load_settings;
 
-/// A broker mirrors another one, pauses, resumes, fails over and attempts a reversal. It has to answer all requests, and to
-/// accept records for its own topic.
+/// A broker mirrors another one, pauses, resumes, and fails over. The other one then reverses the direction. Both have to answer
+/// all requests, and the first has to accept records for its own topic.
 pub const MIRROR: Target = Target {
     name: "mirror",
     seeds: Damage::seeds,
@@ -48,7 +48,7 @@ pub const MIRROR: Target = Target {
 const SOURCE: u8 = 1;
 const DESTINATION: u8 = 2;
 const PORT: u16 = 9092;
-/// The brokers advertise this port. At the source, it leads to the damage.
+/// The brokers advertise this port, which leads to the damage.
 const RELAY_PORT: u16 = 9093;
 /// The topics of the source are named after their `cleanup.policy`.
 const TOPICS: [&str; 2] = ["compact", "delete"];
@@ -97,10 +97,10 @@ fn start_broker(wire: &Rc<Wire>, host: u8) -> Sim {
     sim
 }
 
-async fn relay(env: Env, damage: Rc<Damage>) {
-    let listener = env.listen(address(SOURCE, RELAY_PORT), 0).await.expect("the port is free");
+async fn relay(env: Env, host: u8, damage: Rc<Damage>) {
+    let listener = env.listen(address(host, RELAY_PORT), 0).await.expect("the port is free");
     while let Ok(mirror) = listener.accept().await {
-        let source = env.connect(address(SOURCE, PORT)).await.expect("the source runs");
+        let source = env.connect(address(host, PORT)).await.expect("the source runs");
         let damage = Rc::clone(&damage);
         env.spawn(async move {
             race(forward(&mirror, &source, &Damage::new(&[])), forward(&source, &mirror, &damage))
@@ -194,9 +194,9 @@ impl Client {
         assert_eq!(self.call(request).await.topics[0].partitions[0].error_code, 0);
     }
 
-    async fn mirror(&self, action: i8) -> MillraceMirrorResponse {
+    async fn mirror(&self, source: u8, action: i8) -> MillraceMirrorResponse {
         let settings = [
-            ("bootstrap.servers", &*address(SOURCE, RELAY_PORT).to_string()),
+            ("bootstrap.servers", &*address(source, RELAY_PORT).to_string()),
             ("request.timeout.ms", "1000"),
             ("mirror.refresh.interval.ms", "1000"),
             ("mirror.fetchers", "1"),
@@ -226,22 +226,24 @@ async fn operate(env: &Env, damage: &Damage) {
     for action in
         [MirrorRequest::CREATE, MirrorRequest::START, MirrorRequest::PAUSE, MirrorRequest::RESUME]
     {
-        if destination.mirror(action).await.error_code != 0 {
-            destination.mirror(action).await;
+        if destination.mirror(SOURCE, action).await.error_code != 0 {
+            destination.mirror(SOURCE, action).await;
         }
         for topic in TOPICS {
             source.produce(topic, action.into()).await;
         }
     }
-    destination.mirror(MirrorRequest::RECOVER).await;
-    destination.mirror(MirrorRequest::SURVEY).await;
-    destination.mirror(MirrorRequest::STOP).await;
-    let report = destination.mirror(MirrorRequest::DESCRIBE).await;
+    destination.mirror(SOURCE, MirrorRequest::RECOVER).await;
+    destination.mirror(SOURCE, MirrorRequest::SURVEY).await;
+    destination.mirror(SOURCE, MirrorRequest::STOP).await;
+    let report = destination.mirror(SOURCE, MirrorRequest::DESCRIBE).await;
     let partitions = report.mirrors.iter().flat_map(|it| &it.topics).flat_map(|it| &it.partitions);
     let copied =
         partitions.filter(|it| it.copied_offset > 0 && it.copied_offset == it.source_offset);
     assert!(!damage.is_none() || copied.count() == TOPICS.len(), "{report:?}");
-    destination.mirror(MirrorRequest::REVERSE).await;
+    source.mirror(DESTINATION, MirrorRequest::CREATE).await;
+    let reversal = source.mirror(DESTINATION, MirrorRequest::REVERSE).await;
+    assert!(!damage.is_none() || reversal.error_code == 0, "{reversal:?}");
     destination.produce("local", 0).await;
 }
 
@@ -250,7 +252,9 @@ fn fuzz_mirror(input: &[u8]) {
         (Wire::new(1), Rc::new(Damage::new(input)), Rc::new(Cell::new(false)));
     let machines = [SOURCE, DESTINATION].map(|host| start_broker(&wire, host));
     let (env, done) = (machines[0].env(0), Rc::clone(&is_done));
-    env.spawn(relay(env.clone(), Rc::clone(&damage)));
+    for (machine, host) in machines.iter().zip([SOURCE, DESTINATION]) {
+        machine.env(0).spawn(relay(machine.env(0), host, Rc::clone(&damage)));
+    }
     env.clone().spawn(async move {
         operate(&env, &damage).await;
         done.set(true);

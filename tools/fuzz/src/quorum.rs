@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::LazyLock;
 
 use millrace::launch::ControllerTemplate;
-use millrace_controller::{Address, Connection, Quorum, QuorumSettings, Transport};
+use millrace_controller::{Address, Connection, Quorum, QuorumSettings, STATE_FILE, Transport};
 use millrace_formats::codec::Message;
 use millrace_io::Env;
 use millrace_io::sim::{FileCopy, Sim};
@@ -123,6 +123,18 @@ impl Network {
     }
 }
 
+/// Changes the first copy in a state file, and keeps its checksum valid.
+fn change_state(file: &mut [u8], damage: &Damage) {
+    let (checksum, rest) = file.split_at_mut(4);
+    let size = u32::from_be_bytes(*rest.first_chunk().expect("the file is complete"));
+    // The size and the version precede the state.
+    let covered = &mut rest[..6 + size as usize];
+    assert_eq!(checksum, crc32c::crc32c(covered).to_be_bytes());
+    let changed = damage.apply(covered);
+    covered.copy_from_slice(&changed);
+    checksum.copy_from_slice(&crc32c::crc32c(covered).to_be_bytes());
+}
+
 fn fuzz_quorum(input: &[u8]) {
     let (sim, damage) = (Sim::new(1), Rc::new(Damage::new(input)));
     let run = |groups| {
@@ -132,8 +144,13 @@ fn fuzz_quorum(input: &[u8]) {
     };
     run(vec![&NODES[..2], &NODES[2..]]);
     let mut files = sim.copy_tree(Path::new(DIR));
-    for file in files.values_mut().flatten() {
-        *file = FileCopy::new(&damage.apply(&file.written_bytes()));
+    for (path, file) in &mut files {
+        let Some(file) = file else { continue };
+        let mut bytes = file.written_bytes();
+        if path.ends_with(STATE_FILE) {
+            change_state(&mut bytes, &damage);
+        }
+        *file = FileCopy::new(&damage.apply(&bytes));
     }
     sim.replace_tree(Path::new(DIR), &files).expect("the disk has room");
     run(vec![&NODES[..]]);

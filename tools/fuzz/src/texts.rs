@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use millrace::config::{BrokerConfig, ConfigErrors, HostEnvironment, load};
-use millrace_console::JsonFilter;
+use millrace_console::http::parse_query;
 use millrace_console::report::{Answer, Query};
+use millrace_console::{Cursor, JsonFilter};
 use millrace_mbeans::exporter::{Agent, ExporterFile};
 use millrace_mbeans::table::{FetcherBeans, RequestBeans};
 use millrace_mbeans::{Dialect, Renderer, Snapshot};
@@ -39,7 +40,7 @@ pub const SETTINGS: Target = Target {
     memory_bytes_max: patterns_bytes_max,
 };
 
-/// Applies a filter to a record, or decodes what the consoles of brokers send to each other.
+/// Applies a filter to a record, reads the query of a URL, or decodes what the consoles of brokers send to each other.
 pub const CONSOLE: Target = Target {
     name: "console",
     seeds: console_seeds,
@@ -163,7 +164,13 @@ fn fuzz_login_rules(input: &[u8]) {
 fn console_seeds() -> Vec<Vec<u8>> {
     let answer = Answer { throttles: vec![Default::default()], ..Answer::default() };
     let search = "a.b[0] >= 9.5 and \"c\" ~ 'x' && d != null\n{\"a\":{\"b\":[10]},\"c\":\"\\u0078\",\"d\":true}";
-    vec![search.into(), answer.encode(), Query::Unread(vec![Default::default()]).encode()]
+    let url_query = "a=%C3%a9+&cursor=AAAAAAAAAAAAAAAAAAAABQ,true%2C0:7,1:0";
+    vec![
+        search.into(),
+        url_query.into(),
+        answer.encode(),
+        Query::Unread(vec![Default::default()]).encode(),
+    ]
 }
 
 fn fuzz_console(input: &[u8]) {
@@ -172,6 +179,10 @@ fn fuzz_console(input: &[u8]) {
         JsonFilter::parse(&String::from_utf8_lossy(lines.next().unwrap_or_default()))
     {
         filter.matches(lines.next().unwrap_or_default());
+    }
+    let pairs = parse_query(&String::from_utf8_lossy(input)).unwrap_or_default();
+    for cursor in pairs.iter().filter_map(|(_, value)| Cursor::parse(value)) {
+        assert_eq!(Cursor::parse(&cursor.to_string()), Some(cursor));
     }
     if let Ok(query) = Query::decode(input) {
         assert_eq!(Query::decode(&query.encode()), Ok(query));

@@ -7,8 +7,9 @@ use millrace_formats::types::Uuid;
 /// Stands for the end of a partition whose offsets are not known yet.
 pub(super) const END: i64 = i64::MAX;
 
-#[derive(Debug)]
-pub(crate) struct Cursor {
+/// A position in each partition of a topic.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Cursor {
     pub(super) topic_id: Uuid,
     pub(crate) is_backward: bool,
     /// Partitions and their positions, in the order in which to read them.
@@ -16,7 +17,9 @@ pub(crate) struct Cursor {
 }
 
 impl Cursor {
-    pub(crate) fn parse(text: &str) -> Option<Self> {
+    /// Reads what `Display` writes.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
         let mut parts = text.split(',');
         let topic_id = parts.next()?.parse().ok()?;
         let is_backward = parts.next()?.parse().ok()?;

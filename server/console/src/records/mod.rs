@@ -9,7 +9,7 @@ mod scan;
 mod search;
 mod sends;
 
-pub(crate) use self::cursor::Cursor;
+pub use self::cursor::Cursor;
 pub use self::json_filter::JsonFilter;
 pub(crate) use self::merge::Selection;
 pub(crate) use self::reader::Start;

@@ -60,6 +60,8 @@ def image(context: Context) -> None:
 @check("installs: the programs of cargo install --git run the quick start", needs=(*NEEDS, "kcat"), long=True, seconds=HOURS, **ONLY)
 def cargo_install(context: Context) -> None:
     with tempfile.TemporaryDirectory() as directory:
+        os.chown(directory, os.getuid(), USER)
+        os.chmod(directory, 0o710)
         # A repository of the files as they are now, because the checkout may have changes or no history.
         source, prefix = Path(directory, "source"), Path(directory, "prefix")
         run(["git", "init", "--quiet", source])

@@ -286,7 +286,8 @@ pub enum CorruptionKind {
 ///
 /// The parts of an unflushed write can reach the disk out of order, so corruption in the middle can be harmless if nothing
 /// from there on was flushed. The caller knows the recovery point and checks that first. A record whose value is a batch of
-/// another log could be mistaken for a batch of this log. The minimum offset makes that rare, and the mistake keeps data.
+/// another log could be mistaken for a batch of this log, so the probe skips a corrupt batch whose end the next header confirms.
+/// Without that confirmation the mistake remains possible, and the caller must not truncate the batches that follow.
 #[derive(Debug)]
 pub struct CorruptionProbe {
     offset_min: Offset,
@@ -365,8 +366,17 @@ impl CorruptionProbe {
                 }
                 Err(BatchError::NeedsBytes(_)) if !last => return at,
                 Err(BatchError::Invalid(StopReason::BadCrc)) => {
-                    let size = candidate_size(bytes) as u64;
-                    self.checksummed_bytes += size;
+                    let size = candidate_size(bytes);
+                    let next = BatchHeader::parse_stored(bytes.get(size..).unwrap_or_default());
+                    match (BatchHeader::parse_stored(bytes), next) {
+                        (_, Err(HeaderError::Truncated(_))) if !last => return at,
+                        (Ok(corrupt), Ok(next)) if corrupt.next_offset() == next.base_offset => {
+                            at += size;
+                            continue;
+                        }
+                        _ => {}
+                    }
+                    self.checksummed_bytes += size as u64;
                     if self.checksummed_bytes
                         > CHECKSUM_BYTES_ALLOWANCE
                             + self.scanned_bytes * CHECKSUM_BYTES_PER_SCANNED_BYTE_MAX

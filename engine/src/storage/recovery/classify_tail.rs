@@ -1,6 +1,8 @@
 //! Classifies the bytes after the last valid batch of a log: a write that never completed, or acknowledged records that
 //! can no longer be read.
 
+use std::ops::Range;
+
 use millrace_base::limits::{BATCH_BYTES_MAX, BLOCK_BYTES};
 use millrace_formats::record::layout::PREFIX_BYTES;
 use millrace_formats::types::Offset;
@@ -73,21 +75,29 @@ impl<F: File> ScannedSegment<F> {
         let is_higher =
             matches!(self.stop, StopReason::BadOffset { expected, found } if found > expected);
         let was_flushed = is_higher || point > self.next_offset || redo_end > self.valid_end;
-        match self.find_next_valid_batch(self.file_bytes, self.end_offset_max).await? {
-            Some((position, offset)) => {
-                let is_acknowledged = was_flushed
-                    || offset < point
-                    || self.valid_end_from(position, offset).await? - self.valid_end
-                        > UNFLUSHED_BYTES_MAX;
-                Ok(if is_acknowledged {
-                    TailKind::Continues(position, offset)
-                } else {
-                    TailKind::TornWrite
-                })
-            }
-            None if was_flushed => Ok(TailKind::Unrecoverable(point.max(self.next_offset + 1))),
-            None => Ok(TailKind::TornWrite),
+        // The search is the same with and without a truncation, so that the next start finds the same log.
+        let next =
+            self.find_next_valid_batch(self.file_bytes, self.next_offset..Offset::MAX).await?;
+        if let Some((position, Range { start, end })) = next
+            && end <= self.end_offset_max
+            && (was_flushed
+                || self.valid_end_from(position, start).await? - self.valid_end
+                    > UNFLUSHED_BYTES_MAX)
+        {
+            return Ok(TailKind::Continues(position, start));
         }
+        Ok(match was_flushed || self.has_passed_later_batch().await? {
+            true => TailKind::Unrecoverable(point.max(self.next_offset + 1)),
+            false => TailKind::TornWrite,
+        })
+    }
+
+    /// Whether the rest of the file has offsets that the log has passed since its first corrupt range. Then the log has continued
+    /// with a wrong batch, such as one inside a record, and its end offset says nothing about what was flushed.
+    async fn has_passed_later_batch(&self) -> Result<bool, StorageError> {
+        let Some(corrupt) = self.corrupt_ranges.first() else { return Ok(false) };
+        let passed = corrupt.first_offset..self.next_offset;
+        Ok(self.find_next_valid_batch(self.file_bytes, passed).await?.is_some())
     }
 
     /// The position after the valid content from which the file contains something other than zeros.

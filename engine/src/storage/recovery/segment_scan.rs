@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use millrace_base::limits::{BATCH_BYTES_MAX, BLOCK_BYTES, READ_BYTES_MAX};
 use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::record::layout::CRC;
 use millrace_formats::types::{Offset, TimestampMs};
 use millrace_io::File;
 use millrace_io::memory::{align_down, align_up};
@@ -163,12 +164,22 @@ impl<F: File> ScannedSegment<F> {
         let to = self.find_written_end(&file).await?;
         let mut scanner = self.scanner();
         let mut held: Option<HeldBatch> = None;
+        // Only the newest record is certain not to have been superseded.
+        let newest = redo.iter().rfind(|record| !record.bytes.is_empty());
         let mut at = self.valid_end;
         while at < to {
             let chunk = read_chunk(&file, &self.path, at, to).await?;
             at += chunk.len() as u64;
-            let wants_more =
-                scanner.feed(&chunk, |batch| self.apply_or_hold(&batch, &mut held, state));
+            let mut differing = None;
+            let wants_more = scanner.feed(&chunk, |batch| {
+                differing = differing.or(newest.filter(|record| differs(&batch, record)));
+                self.apply_or_hold(&batch, &mut held, state);
+            });
+            if let Some(RedoRecord { position, .. }) = differing {
+                let reason =
+                    format!("the write-ahead log has other records at position {position}");
+                return Err(self.wrong_file_error(&reason));
+            }
             if !wants_more || self.is_truncated {
                 break;
             }
@@ -189,6 +200,12 @@ impl<F: File> ScannedSegment<F> {
             stop => stop,
         };
         Ok(())
+    }
+
+    /// The error for a file whose valid batches contradict the write-ahead log.
+    pub(super) fn wrong_file_error(&self, reason: &str) -> StorageError {
+        let reason = format!("{reason}: restore the file that belongs to this log directory");
+        corruption_error("recover", &self.path, reason)
     }
 
     /// Fails if the valid content is followed by an intact batch that is larger than this broker can handle. Kafka can be configured
@@ -298,6 +315,15 @@ impl<F: File> ScannedSegment<F> {
         }
         self.aborted.extend(state.apply_batch(batch));
     }
+}
+
+/// Whether a redo record has other bytes than an intact batch. Those before the checksum do not count, because they may be corrupt.
+fn differs(batch: &ScannedBatch<'_>, record: &RedoRecord) -> bool {
+    let from = record.position.max(batch.position + CRC as u64);
+    let index = |start: u64| usize::try_from(from - start).unwrap_or(usize::MAX);
+    let stored = batch.bytes.get(index(batch.position)..).unwrap_or_default();
+    let logged = record.bytes.get(index(record.position)..).unwrap_or_default();
+    stored.iter().zip(logged).any(|(stored, logged)| stored != logged)
 }
 
 /// Reads a file from position `at`, as much as one read operation takes, but not beyond `to`.

@@ -1,5 +1,7 @@
 //! Finds the next valid batch after corruption in a segment.
 
+use std::ops::Range;
+
 use millrace_base::limits::BATCH_BYTES_MAX;
 use millrace_formats::record::batch::BatchHeader;
 use millrace_formats::record::batches::first_offset;
@@ -28,8 +30,8 @@ impl<F: File> ScannedSegment<F> {
             if self.valid_end >= self.file_bytes {
                 return Ok(());
             }
-            match self.find_next_valid_batch(self.file_bytes, offset_end).await? {
-                Some((position, offset)) => self.skip_corrupt_range(position, offset),
+            match self.find_next_valid_batch(self.file_bytes, self.next_offset..offset_end).await? {
+                Some((position, offsets)) => self.skip_corrupt_range(position, offsets.start),
                 None => return Ok(()),
             }
         }
@@ -52,9 +54,9 @@ impl<F: File> ScannedSegment<F> {
                 (None, None) => return Ok(()),
             };
             let offset_end = offset_end.unwrap_or(self.end_offset_max);
-            let next = self.find_next_valid_batch(to, offset_end).await?;
+            let next = self.find_next_valid_batch(to, self.next_offset..offset_end).await?;
             match (next, missing) {
-                (Some((position, offset)), _) => self.skip_corrupt_range(position, offset),
+                (Some((position, offsets)), _) => self.skip_corrupt_range(position, offsets.start),
                 (None, Some(record)) => {
                     let bytes = self.redo_reader.read(record).await?;
                     let header = BatchHeader::parse_stored(&bytes).map_err(|error| {
@@ -67,11 +69,10 @@ impl<F: File> ScannedSegment<F> {
                     let offset = first_offset(&header, &bytes);
                     if offset < self.next_offset {
                         let reason = format!(
-                            "the write-ahead log continues it with offset {offset}, but it already reaches {}: \
-                             restore the file that belongs to this log directory",
+                            "the write-ahead log continues it with offset {offset}, but it already reaches {}",
                             self.next_offset
                         );
-                        return Err(corruption_error("recover", &self.path, reason));
+                        return Err(self.wrong_file_error(&reason));
                     }
                     self.skip_corrupt_range(record.position, offset);
                 }
@@ -106,19 +107,19 @@ impl<F: File> ScannedSegment<F> {
     }
 
     /// Finds the first batch after the valid content with which the log can continue: it begins before the position `to`,
-    /// and its records are below `offset_end`.
+    /// and its records are within `offsets`. Returns its position and its offsets.
     pub async fn find_next_valid_batch(
         &self,
         to: u64,
-        offset_end: Offset,
-    ) -> Result<Option<(u64, Offset)>, StorageError> {
+        offsets: Range<Offset>,
+    ) -> Result<Option<(u64, Range<Offset>)>, StorageError> {
         let Some(file) = &self.file else { return Ok(None) };
         let Some(first) = self.first_written_after_end(file).await? else { return Ok(None) };
         // A batch that is intact but for a wrong offset is not the next one.
         let mut from = first + u64::from(matches!(self.stop, StopReason::BadOffset { .. }));
         let to = to.min(self.written_end());
         while from < to {
-            let mut probe = CorruptionProbe::new(self.next_offset, from, BATCH_BYTES_MAX);
+            let mut probe = CorruptionProbe::new(offsets.start, from, BATCH_BYTES_MAX);
             let mut at = from;
             while at < to {
                 let chunk = read_chunk(file, &self.path, at, self.file_bytes).await?;
@@ -133,25 +134,25 @@ impl<F: File> ScannedSegment<F> {
             if position >= to {
                 return Ok(None);
             }
-            if let Some(offset) =
-                self.confirmed_offset(file, position, base_offset, offset_end).await?
+            if let Some(found) =
+                self.confirmed_offsets(file, position, base_offset, offsets.end).await?
             {
-                return Ok(Some((position, offset.max(self.next_offset))));
+                return Ok(Some((position, found.start.max(offsets.start)..found.end)));
             }
             from = position + 1;
         }
         Ok(None)
     }
 
-    /// The first offset of the batch at `position`, if it is right. The checksum does not cover the offset, so the batch
+    /// The offsets of the batch at `position`, if they are right. The checksum does not cover the offset, so the batch
     /// after it decides.
-    async fn confirmed_offset(
+    async fn confirmed_offsets(
         &self,
         file: &F,
         position: u64,
         base_offset: Offset,
         offset_end: Offset,
-    ) -> Result<Option<Offset>, StorageError> {
+    ) -> Result<Option<Range<Offset>>, StorageError> {
         let mut scanner = SegmentScanner::new(ScanRules {
             first_offset: base_offset,
             position,
@@ -175,6 +176,6 @@ impl<F: File> ScannedSegment<F> {
         }
         let is_contradicted =
             count < 2 && matches!(scanner.finish().stop, StopReason::BadOffset { .. });
-        Ok((!is_contradicted && first.end <= offset_end).then_some(first.start))
+        Ok((!is_contradicted && first.end <= offset_end).then_some(first))
     }
 }

@@ -140,6 +140,7 @@ pub(super) async fn index_wal_files(
     client: &ShardClient,
     settings: &EngineSettings,
     files: &[WalFileFound],
+    may_be_stale: bool,
     mut on_failure: impl FnMut(usize, BootError) -> Result<(), BootError>,
 ) -> Result<RedoByPartition, BootError> {
     let mut used: Vec<_> = files.iter().filter(|found| found.may_have_entries()).cloned().collect();
@@ -153,7 +154,9 @@ pub(super) async fn index_wal_files(
     let tasks = used.chunks(used.len().div_ceil(shards).max(1)).map(|files| {
         let (files, first_cached) = (files.to_vec(), uncached);
         uncached = uncached.saturating_sub(files.len());
-        async move |env: Env| verify_files(&env, &files, concurrent, first_cached).await
+        async move |env: Env| {
+            verify_files(&env, &files, concurrent, first_cached, may_be_stale).await
+        }
     });
     let mut all = RedoByPartition::new();
     for (redo, failures) in run_on_shards(client, tasks.collect()).await? {
@@ -173,8 +176,10 @@ async fn verify_files(
     files: &[WalFileFound],
     concurrent: usize,
     first_cached: usize,
+    may_be_stale: bool,
 ) -> (RedoByPartition, Vec<(usize, BootError)>) {
     let mut index = RedoIndex::new(files.iter().map(|found| found.path.clone()));
+    index.may_be_stale = may_be_stale;
     let mut failures = Vec::new();
     let numbered: Vec<_> = files.iter().enumerate().collect();
     for concurrent in numbered.chunks(concurrent) {

@@ -74,6 +74,7 @@ pub(super) async fn recover_state(
     // In all directories, before the first of them loses its marker.
     let voids_wal = was_clean && !inject_fault!(KeepWalAfterShutdown);
     let seen = if voids_wal { void_wal(env, settings, seen, &mut failed).await? } else { seen };
+    let lacks_durability = seen.iter().all(|it| it.is_flushed().is_none());
     let mut inherited = RecoveredBrokerState {
         identity: BrokerIdentity { cluster_id, log_dirs: LogDirs::default() },
         failed_log_dirs: Vec::new(),
@@ -86,7 +87,7 @@ pub(super) async fn recover_state(
             ..RecoveredState::default()
         },
         metadata_redo: Vec::new(),
-        may_metadata_have_holes: may_have_holes && seen.iter().all(|it| it.is_flushed().is_none()),
+        may_metadata_have_holes: may_have_holes && lacks_durability,
         redo: RedoByPartition::new(),
         deleted_topics: DeletedTopics::new(),
         wal_files: Vec::new(),
@@ -118,7 +119,9 @@ pub(super) async fn recover_state(
             }
             Ok(())
         };
-        redo = index_wal_files(client, settings, &inherited.wal_files, on_failure).await?;
+        redo =
+            index_wal_files(client, settings, &inherited.wal_files, lacks_durability, on_failure)
+                .await?;
         inherited.wal_files.retain(|found| !failed.contains(&found.directory));
         inherited.kafka_checkpoints.retain(|(index, _)| !failed.contains(index));
     }

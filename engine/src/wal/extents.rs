@@ -38,6 +38,8 @@ pub struct WalExtents {
     count: usize,
     bytes: usize,
     crc: u32,
+    /// See [`RedoIndex::may_be_stale`].
+    pub(crate) may_be_stale: bool,
 }
 
 impl WalExtents {
@@ -85,6 +87,8 @@ impl WalExtents {
 pub struct RedoIndex {
     files: Arc<[OldWalFile]>,
     redo: RedoByPartition,
+    /// Whether a release before 0.4 wrote the files. Its entries outlived a clean shutdown, and so a repair of their segments.
+    pub may_be_stale: bool,
 }
 
 impl RedoIndex {
@@ -92,7 +96,7 @@ impl RedoIndex {
     #[must_use]
     pub fn new(paths: impl Iterator<Item = PathBuf>) -> Self {
         let files = paths.map(|path| OldWalFile { path, cached: OnceLock::new() }).collect();
-        Self { files, redo: RedoByPartition::new() }
+        Self { files, redo: RedoByPartition::new(), may_be_stale: false }
     }
 
     /// Keeps the content of a file in memory as long as any redo record exists.
@@ -129,8 +133,15 @@ impl RedoIndex {
                 }
             }
             let (files, encoded) = (Arc::clone(&self.files), Vec::new());
-            let mut extents =
-                WalExtents { files, encoded, last_address: 0, count: 0, bytes: 0, crc: 0 };
+            let mut extents = WalExtents {
+                files,
+                encoded,
+                last_address: 0,
+                count: 0,
+                bytes: 0,
+                crc: 0,
+                may_be_stale: self.may_be_stale,
+            };
             extents.push(address, &record.bytes);
             let bytes =
                 Bytes::copy_from_slice(record.bytes.get(..HEADER_BYTES).unwrap_or(&record.bytes));

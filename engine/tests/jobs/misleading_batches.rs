@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use millrace_engine::log::offset_checkpoint::LogOffsets;
 use millrace_engine::shard::event::{Job, Truncation};
 use millrace_engine::storage::{Storage, StorageSettings};
+use millrace_engine::wal::extents::RedoIndex;
 use millrace_engine::wal::replay::RedoRecord;
 use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
 use millrace_formats::record::layout::{HEADER_BYTES, MAGIC_AT};
@@ -24,10 +26,10 @@ fn batch(offset: i64, value: &[u8]) -> Vec<u8> {
 }
 
 fn batches(value: &[u8]) -> Vec<Vec<u8>> {
-    (0..5).map(|offset| batch(offset, value)).collect()
+    (0..6).map(|offset| batch(offset, value)).collect()
 }
 
-/// Recovers a flushed segment, which must not change. Returns the end offset, and whether the partition accepts records.
+/// Recovers a segment whose recovery point is 5. The file must not change. Returns the end offset, and whether the partition accepts records.
 async fn recover(env: &Env, batches: &[Vec<u8>], job: Job) -> Result<(i64, bool), String> {
     let (path, content) = (partition_dir().join(log_name(0)), batches.concat());
     env.create_dir(&partition_dir()).await.unwrap();
@@ -50,7 +52,7 @@ fn batch_inside_a_corrupt_record_costs_no_later_records() {
             log[1][corrupt] ^= 64;
             let job = open_job(LEADER_EPOCH, Vec::new(), SEGMENT_BYTES);
             let (end, is_writable) = recover(&env, &log, job).await.unwrap();
-            assert_eq!(is_writable.then_some(end), (corrupt == HEADER_BYTES).then_some(5));
+            assert_eq!(is_writable.then_some(end), (corrupt == HEADER_BYTES).then_some(6));
         });
     }
 }
@@ -68,22 +70,36 @@ fn truncation_keeps_no_later_batch_whose_offset_is_corrupt() {
     });
 }
 
+/// A job whose write-ahead log has all of `batches` but the first three, indexed as at a start.
+fn open_with_wal(batches: &[Vec<u8>], may_be_stale: bool) -> Job {
+    let (position, bytes) =
+        (batches[..3].concat().len() as u64, Bytes::from(batches[3..].concat()));
+    let record =
+        RedoRecord { generation: 0, segment: 0, position, bytes: bytes.clone(), extents: None };
+    let mut index = RedoIndex::new(std::iter::once("wal".into()));
+    index.may_be_stale = may_be_stale;
+    index.add_file(0, &bytes, vec![(PARTITION, record)]);
+    index.cache(0, bytes);
+    open_job(LEADER_EPOCH, index.finish().remove(&PARTITION).unwrap(), SEGMENT_BYTES)
+}
+
 #[test]
 fn file_of_another_log_does_not_replace_the_records_of_the_wal() {
-    for length in (0..400).step_by(10) {
+    for (length, common) in (0..400).step_by(20).flat_map(|length| [(length, 0), (length, 5)]) {
         simulate(3, async move |env| {
             let own = batches(&[1; 100]);
-            let redo = RedoRecord {
-                generation: 0,
-                segment: 0,
-                position: own[..4].concat().len() as u64,
-                bytes: own[4].clone().into(),
-                extents: None,
-            };
-            let job = || open_job(LEADER_EPOCH, vec![redo.clone()], SEGMENT_BYTES);
-            let refusal = recover(&env, &batches(&vec![2; length]), job()).await.unwrap_err();
-            assert!(refusal.contains("the write-ahead log"), "{refusal}");
-            assert_eq!(recover(&env, &own, job()).await, Ok((5, true)));
+            let other = [&own[..common], &batches(&vec![2; length])[common..]].concat();
+            let refusal = recover(&env, &other, open_with_wal(&own, false)).await.unwrap_err();
+            assert!(refusal.contains("restore the file"), "{refusal}");
+            assert_eq!(recover(&env, &own, open_with_wal(&own, false)).await, Ok((6, true)));
         });
     }
+}
+
+#[test]
+fn wal_of_an_early_release_may_differ_from_a_repaired_file() {
+    simulate(4, async move |env| {
+        let stale = open_with_wal(&batches(b"before")[..5], true);
+        assert_eq!(recover(&env, &batches(b"repaired"), stale).await, Ok((6, true)));
+    });
 }

@@ -24,8 +24,9 @@ impl<F: File> ScannedSegment<F> {
         redo: &'r [RedoRecord],
         state: &mut LogState,
     ) -> Result<Option<&'r RedoRecord>, StorageError> {
+        let expected = self.read_newest(redo).await?;
         loop {
-            self.scan_with_redo(redo, state).await?;
+            self.scan_with_redo(redo, expected.as_ref(), state).await?;
             if self.is_truncated {
                 return Ok(None);
             }
@@ -37,9 +38,26 @@ impl<F: File> ScannedSegment<F> {
                 record.position <= self.valid_end && record.end() > self.valid_end
             };
             let Some(record) = redo.iter().find(continues) else { return Ok(Some(next)) };
-            let bytes = self.redo_reader.read(record).await?;
+            let is_same =
+                |read: &&RedoRecord| (read.position, read.end()) == (record.position, record.end());
+            let bytes =
+                self.redo_reader.read(expected.as_ref().filter(is_same).unwrap_or(record)).await?;
             self.extend_from_redo(record, &bytes, state)?;
         }
+    }
+
+    /// Reads the redo record with which the rest of the file must agree. Older ones may have been superseded.
+    async fn read_newest(&self, redo: &[RedoRecord]) -> Result<Option<RedoRecord>, StorageError> {
+        let Some(record) = redo.iter().rfind(|record| !record.bytes.is_empty()) else {
+            return Ok(None);
+        };
+        if record.end() <= self.valid_end
+            || record.extents.as_ref().is_some_and(|it| it.may_be_stale)
+        {
+            return Ok(None);
+        }
+        let bytes = self.redo_reader.read(record).await?;
+        Ok(Some(RedoRecord { bytes, extents: None, ..*record }))
     }
 
     /// Extends the valid content with a redo record that begins in it and ends after it.

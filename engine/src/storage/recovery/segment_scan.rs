@@ -147,13 +147,15 @@ impl<F: File> ScannedSegment<F> {
 
     /// Scans the file from the end of the valid content.
     pub async fn scan(&mut self, state: &mut LogState) -> Result<(), StorageError> {
-        self.scan_with_redo(&[], state).await
+        self.scan_with_redo(&[], None, state).await
     }
 
-    /// Like [`ScannedSegment::scan`], if `redo` has further batches of the segment. They are not applied.
+    /// Like [`ScannedSegment::scan`], if `redo` has further batches of the segment. They are not applied. Fails if an intact
+    /// batch differs from the bytes of `expected`.
     pub async fn scan_with_redo(
         &mut self,
         redo: &[RedoRecord],
+        expected: Option<&RedoRecord>,
         state: &mut LogState,
     ) -> Result<(), StorageError> {
         let Some(file) = self.file.clone() else { return Ok(()) };
@@ -164,15 +166,13 @@ impl<F: File> ScannedSegment<F> {
         let to = self.find_written_end(&file).await?;
         let mut scanner = self.scanner();
         let mut held: Option<HeldBatch> = None;
-        // Only the newest record is certain not to have been superseded.
-        let newest = redo.iter().rfind(|record| !record.bytes.is_empty());
         let mut at = self.valid_end;
         while at < to {
             let chunk = read_chunk(&file, &self.path, at, to).await?;
             at += chunk.len() as u64;
             let mut differing = None;
             let wants_more = scanner.feed(&chunk, |batch| {
-                differing = differing.or(newest.filter(|record| differs(&batch, record)));
+                differing = differing.or(expected.filter(|record| differs(&batch, record)));
                 self.apply_or_hold(&batch, &mut held, state);
             });
             if let Some(RedoRecord { position, .. }) = differing {
@@ -188,7 +188,7 @@ impl<F: File> ScannedSegment<F> {
         // The last batch may end in zeros that were never written as data. Only the file size can tell.
         if stop == StopReason::TornBatch && to < self.file_bytes && !self.is_truncated {
             self.written_end = Some(self.file_bytes);
-            return Box::pin(self.scan_with_redo(redo, state)).await;
+            return Box::pin(self.scan_with_redo(redo, expected, state)).await;
         }
         self.stop = match self.settle_held(held, stop, redo, state) {
             _ if self.is_truncated => StopReason::CleanEnd,

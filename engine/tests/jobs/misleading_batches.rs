@@ -47,7 +47,7 @@ fn batch_inside_a_corrupt_record_costs_no_later_records() {
     for corrupt in [HEADER_BYTES, MAGIC_AT] {
         simulate(1, async move |env| {
             let mut log = batches(b"value");
-            log[1] = batch(1, &batch(1_000, b"of another log"));
+            log[1] = batch(1, &[batch(999, b"of another log"), batch(1_000, b"too")].join(&7));
             log[3] = batch(3, &batch(1_001, b"of another log"));
             log[1][corrupt] ^= 64;
             let job = open_job(LEADER_EPOCH, Vec::new(), SEGMENT_BYTES);

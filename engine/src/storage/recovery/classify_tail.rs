@@ -1,8 +1,6 @@
 //! Classifies the bytes after the last valid batch of a log: a write that never completed, or acknowledged records that
 //! can no longer be read.
 
-use std::ops::Range;
-
 use millrace_base::limits::{BATCH_BYTES_MAX, BLOCK_BYTES};
 use millrace_formats::record::layout::PREFIX_BYTES;
 use millrace_formats::types::Offset;
@@ -78,26 +76,32 @@ impl<F: File> ScannedSegment<F> {
         // The search is the same with and without a truncation, so that the next start finds the same log.
         let next =
             self.find_next_valid_batch(self.file_bytes, self.next_offset..Offset::MAX).await?;
-        if let Some((position, Range { start, end })) = next
-            && end <= self.end_offset_max
-            && (was_flushed
-                || self.valid_end_from(position, start).await? - self.valid_end
-                    > UNFLUSHED_BYTES_MAX)
-        {
-            return Ok(TailKind::Continues(position, start));
+        let unrecoverable = TailKind::Unrecoverable(point.max(self.next_offset + 1));
+        let Some((position, offsets)) = next.filter(|(_, it)| it.end <= self.end_offset_max) else {
+            let is_acknowledged =
+                was_flushed || self.has_passed_batch_before(self.file_bytes).await?;
+            return Ok(if is_acknowledged { unrecoverable } else { TailKind::TornWrite });
+        };
+        if self.has_passed_batch_before(position).await? {
+            return Ok(unrecoverable);
         }
-        Ok(match was_flushed || self.has_passed_later_batch().await? {
-            true => TailKind::Unrecoverable(point.max(self.next_offset + 1)),
-            false => TailKind::TornWrite,
+        let is_acknowledged = was_flushed
+            || self.valid_end_from(position, offsets.start).await? - self.valid_end
+                > UNFLUSHED_BYTES_MAX
+            || self.has_passed_batch_before(self.file_bytes).await?;
+        Ok(if is_acknowledged {
+            TailKind::Continues(position, offsets.start)
+        } else {
+            TailKind::TornWrite
         })
     }
 
-    /// Whether the rest of the file has offsets that the log has passed since its first corrupt range. Then the log has continued
-    /// with a wrong batch, such as one inside a record, and its end offset says nothing about what was flushed.
-    async fn has_passed_later_batch(&self) -> Result<bool, StorageError> {
+    /// Whether a batch between the valid content and `to` has offsets that the log has passed since its first corrupt range. Then the
+    /// log has continued with a wrong batch, such as one inside a record, and its end offset says nothing about what was flushed.
+    async fn has_passed_batch_before(&self, to: u64) -> Result<bool, StorageError> {
         let Some(corrupt) = self.corrupt_ranges.first() else { return Ok(false) };
         let passed = corrupt.first_offset..self.next_offset;
-        Ok(self.find_next_valid_batch(self.file_bytes, passed).await?.is_some())
+        Ok(self.find_next_valid_batch(to, passed).await?.is_some())
     }
 
     /// The position after the valid content from which the file contains something other than zeros.

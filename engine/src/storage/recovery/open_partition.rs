@@ -255,7 +255,8 @@ async fn recover(
     remove_stale_snapshots(storage, dir, &listing.snapshots, &bases.collect(), end).await?;
     Ok(RecoveredLog {
         ended_generation: None,
-        generation: metadata.generation,
+        // Checkpoints must keep describing this generation while a truncation cannot complete.
+        generation: recorded.generation,
         is_compacted: metadata.is_compacted,
         log_start_offset,
         sealed,

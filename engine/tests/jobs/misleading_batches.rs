@@ -58,6 +58,17 @@ fn batch_inside_a_corrupt_record_costs_no_later_records() {
 }
 
 #[test]
+fn batch_with_the_highest_offset_costs_no_later_records() {
+    simulate(5, async move |env| {
+        let mut log = batches(b"value");
+        log[1] = batch(1, &batch(i64::MAX - 1, b"of another log"));
+        log[1][MAGIC_AT] ^= 64;
+        let job = open_job(LEADER_EPOCH, Vec::new(), SEGMENT_BYTES);
+        assert!(!recover(&env, &log, job).await.unwrap().1);
+    });
+}
+
+#[test]
 fn truncation_keeps_no_later_batch_whose_offset_is_corrupt() {
     simulate(2, async move |env| {
         let mut log = batches(b"value");

@@ -35,7 +35,10 @@ impl<F: File> ScannedSegment<F> {
     ) -> Result<Option<Offset>, StorageError> {
         let redo_end = redo.iter().map(RedoRecord::end).max().unwrap_or_default();
         // Whatever follows the offset to which a log is truncated is removed.
-        while !self.is_truncated && self.next_offset < self.end_offset_max && !self.was_cut() {
+        while !self.is_truncated
+            && (self.end_offset_max == Offset::MAX || self.next_offset < self.end_offset_max)
+            && !self.was_cut()
+        {
             match self.classify_tail(recovery_point, redo_end).await? {
                 TailKind::TornWrite => break,
                 TailKind::Continues(position, offset) => {
@@ -76,7 +79,7 @@ impl<F: File> ScannedSegment<F> {
         // The search is the same with and without a truncation, so that the next start finds the same log.
         let next =
             self.find_next_valid_batch(self.file_bytes, self.next_offset..Offset::MAX).await?;
-        let unrecoverable = TailKind::Unrecoverable(point.max(self.next_offset + 1));
+        let unrecoverable = TailKind::Unrecoverable(point.max(self.next_offset.saturating_add(1)));
         let Some((position, offsets)) = next.filter(|(_, it)| it.end <= self.end_offset_max) else {
             let is_acknowledged =
                 was_flushed || self.has_passed_batch_before(self.file_bytes).await?;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use millrace_base::limits::{BLOCK_BYTES, WAL_FILE_BYTES};
 use millrace_io::join_all::join_all;
@@ -247,16 +247,21 @@ async fn remove_old_wal_files(client: &ShardClient, broker: &RecoveredBrokerStat
         );
         return false;
     }
-    for path in &broker.old_wal_files {
-        if let Err(error) = client.env().remove_file(path).await {
+    remove_durably(client.env(), &broker.old_wal_files).await;
+    remove_durably(client.env(), &broker.early_wal_markers).await;
+    true
+}
+
+async fn remove_durably(env: &Env, paths: &[PathBuf]) {
+    for path in paths {
+        if let Err(error) = env.remove_file(path).await {
             tracing::warn!(path = %path.display(), %error, "cannot remove an old write-ahead log file");
         }
     }
-    let dirs: BTreeSet<_> = broker.old_wal_files.iter().filter_map(|path| path.parent()).collect();
+    let dirs: BTreeSet<_> = paths.iter().filter_map(|path| path.parent()).collect();
     for dir in dirs {
-        if let Err(error) = client.env().sync_dir(dir).await {
+        if let Err(error) = env.sync_dir(dir).await {
             tracing::warn!(%error, "cannot flush the removal of old write-ahead log files");
         }
     }
-    true
 }

@@ -14,6 +14,7 @@ use millrace_metadata::placement::LogDirs;
 use super::broker_epoch::read_broker_epoch;
 use super::directory_format::{check_format, record_format};
 use super::durability::{may_have_holes, read_durability};
+use super::early_wal::mark_early_wal;
 use super::error::BootError;
 use super::files::{BROKER_EPOCH, read_small, write_file};
 use super::migration::{Generations, migrate};
@@ -74,7 +75,6 @@ pub(super) async fn recover_state(
     // In all directories, before the first of them loses its marker.
     let voids_wal = was_clean && !inject_fault!(KeepWalAfterShutdown);
     let seen = if voids_wal { void_wal(env, settings, seen, &mut failed).await? } else { seen };
-    let lacks_durability = seen.iter().all(|it| it.is_flushed().is_none());
     let mut inherited = RecoveredBrokerState {
         identity: BrokerIdentity { cluster_id, log_dirs: LogDirs::default() },
         failed_log_dirs: Vec::new(),
@@ -87,12 +87,13 @@ pub(super) async fn recover_state(
             ..RecoveredState::default()
         },
         metadata_redo: Vec::new(),
-        may_metadata_have_holes: may_have_holes && lacks_durability,
+        may_metadata_have_holes: may_have_holes && seen.iter().all(|it| it.is_flushed().is_none()),
         redo: RedoByPartition::new(),
         deleted_topics: DeletedTopics::new(),
         wal_files: Vec::new(),
         segment_checkpoints: Vec::new(),
         old_wal_files: Vec::new(),
+        early_wal_markers: mark_early_wal(env, settings, &seen).await,
         kafka_checkpoints: Vec::new(),
         shutdown_epochs: Vec::new(),
         flushed_epochs: Vec::new(),
@@ -119,9 +120,9 @@ pub(super) async fn recover_state(
             }
             Ok(())
         };
-        redo =
-            index_wal_files(client, settings, &inherited.wal_files, lacks_durability, on_failure)
-                .await?;
+        let may_be_stale = !inherited.early_wal_markers.is_empty();
+        redo = index_wal_files(client, settings, &inherited.wal_files, may_be_stale, on_failure)
+            .await?;
         inherited.wal_files.retain(|found| !failed.contains(&found.directory));
         inherited.kafka_checkpoints.retain(|(index, _)| !failed.contains(index));
     }

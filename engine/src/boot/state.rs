@@ -122,6 +122,8 @@ pub(super) struct RecoveredBrokerState {
     pub(super) segment_checkpoints: Vec<(usize, TopicPartition, SegmentCheckpoint)>,
     /// Write-ahead log files to remove once every partition is open.
     pub(super) old_wal_files: Vec<PathBuf>,
+    /// The markers of [`super::early_wal`], to remove after those files.
+    pub(super) early_wal_markers: Vec<PathBuf>,
     /// Log start offsets, recovery points, the progress of the log cleaner and high watermarks from Kafka's checkpoint files, by log directory.
     /// Kafka identifies partitions by topic name.
     pub(super) kafka_checkpoints: Vec<(usize, [OffsetsByName; 4])>,

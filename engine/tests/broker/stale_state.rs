@@ -134,6 +134,33 @@ fn log_that_is_changed_after_a_clean_shutdown_gets_no_old_redo_records() {
 }
 
 #[test]
+fn stale_wal_of_an_early_release_is_tolerated_as_long_as_it_is_kept() {
+    let [sim, repaired] = [10, LARGE_BYTES].map(|bytes| {
+        let sim = Sim::new(4);
+        run(&sim, true, async move |client: SimClient| {
+            create_topics(&client).await;
+            append(&client, "t", bytes).await.unwrap();
+        });
+        sim
+    });
+    assert_eq!(next_offset(&repaired, true), 2);
+    assert!(files_named(&repaired, "early-wal").is_empty());
+    let mut log = read_file(&repaired, path(SEGMENT));
+    let size = |at: usize| 12 + u32::from_be_bytes(log[at + 8..][..4].try_into().unwrap()) as usize;
+    log.truncate(size(0) + size(size(0)));
+    write_file(&sim, path(SEGMENT), log);
+    remove_files(&sim, "millrace-durability");
+    rename(&sim, path("t-0"), "/t".into());
+    run(&sim, true, async |client: SimClient| sleep(&client, 5_000).await);
+    rename(&sim, "/t".into(), path("t-0"));
+    run(&sim, true, async |client: SimClient| {
+        assert_eq!(append(&client, "t", 10).await, Ok(2));
+        sleep(&client, 5_000).await;
+    });
+    assert!(files_named(&sim, "early-wal").is_empty());
+}
+
+#[test]
 fn discarded_redo_records_do_not_return_while_the_old_wal_is_kept() {
     let sim = machine_with_hole(1);
     rename(&sim, path("other-0"), "/other".into());

@@ -10,6 +10,7 @@ pub mod cluster;
 pub mod directory_format;
 mod downgrade;
 mod durability;
+mod early_wal;
 mod error;
 mod files;
 pub mod first_release;

@@ -55,6 +55,11 @@ impl WalExtents {
         bytes.len() == self.bytes && crc::append(0, bytes) == self.crc
     }
 
+    /// Whether reading the bytes needs no disk.
+    pub(crate) fn is_cached(&self) -> bool {
+        self.ranges().all(|(file, _)| file.cached.get().is_some())
+    }
+
     /// The file and the byte range of each extent, in order.
     pub fn ranges(&self) -> impl Iterator<Item = (&OldWalFile, Range<usize>)> {
         let (mut rest, mut address) = (self.encoded.as_slice(), 0);

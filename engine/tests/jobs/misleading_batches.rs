@@ -69,6 +69,17 @@ fn batch_with_the_highest_offset_costs_no_later_records() {
 }
 
 #[test]
+fn stray_copy_of_a_batch_after_corruption_costs_no_later_records() {
+    simulate(6, async move |env| {
+        let mut log = batches(b"value");
+        log[0][MAGIC_AT] ^= 64;
+        log[3] = [&[7; 100], &log[1][..], &[7; 100]].concat();
+        let job = open_job(LEADER_EPOCH, Vec::new(), SEGMENT_BYTES);
+        assert_eq!(recover(&env, &log, job).await, Ok((6, true)));
+    });
+}
+
+#[test]
 fn truncation_keeps_no_later_batch_whose_offset_is_corrupt() {
     simulate(2, async move |env| {
         let mut log = batches(b"value");
@@ -81,16 +92,25 @@ fn truncation_keeps_no_later_batch_whose_offset_is_corrupt() {
     });
 }
 
-/// A job whose write-ahead log has all of `batches` but the first three, indexed as at a start.
-fn open_with_wal(batches: &[Vec<u8>], may_be_stale: bool) -> Job {
+/// The index and the content of a write-ahead log that has all of `batches` but the first three.
+fn index_wal(batches: &[Vec<u8>], may_be_stale: bool) -> (RedoIndex, Bytes) {
     let (position, bytes) =
         (batches[..3].concat().len() as u64, Bytes::from(batches[3..].concat()));
     let record =
         RedoRecord { generation: 0, segment: 0, position, bytes: bytes.clone(), extents: None };
-    let mut index = RedoIndex::new(std::iter::once("wal".into()));
+    let mut index = RedoIndex::new(std::iter::once("/wal".into()));
     index.may_be_stale = may_be_stale;
     index.add_file(0, &bytes, vec![(PARTITION, record)]);
+    (index, bytes)
+}
+
+fn open_with_wal(batches: &[Vec<u8>], may_be_stale: bool) -> Job {
+    let (index, bytes) = index_wal(batches, may_be_stale);
     index.cache(0, bytes);
+    open_with_index(index)
+}
+
+fn open_with_index(index: RedoIndex) -> Job {
     open_job(LEADER_EPOCH, index.finish().remove(&PARTITION).unwrap(), SEGMENT_BYTES)
 }
 
@@ -105,6 +125,20 @@ fn file_of_another_log_does_not_replace_the_records_of_the_wal() {
             assert_eq!(recover(&env, &own, open_with_wal(&own, false)).await, Ok((6, true)));
         });
     }
+}
+
+#[test]
+fn wal_on_disk_is_read_only_if_the_file_differs() {
+    simulate(7, async move |env| {
+        let own = batches(b"own");
+        let (index, bytes) = index_wal(&own, false);
+        // The WAL file does not exist yet, so a read would fail.
+        assert_eq!(recover(&env, &own, open_with_index(index)).await, Ok((6, true)));
+        env.write_file_atomically("/wal".as_ref(), bytes).await.unwrap();
+        let job = open_with_index(index_wal(&own, false).0);
+        let refusal = recover(&env, &batches(b"other"), job).await.unwrap_err();
+        assert!(refusal.contains("restore the file"), "{refusal}");
+    });
 }
 
 #[test]

@@ -12,6 +12,7 @@ use crate::storage::corruption_error;
 use crate::storage::recovery::log_state::LogState;
 use crate::storage::recovery::segment_scan::Patch;
 use crate::storage::recovery::segment_scan::ScannedSegment;
+use crate::storage::recovery::segment_scan::read_chunk;
 use crate::storage::storage_error;
 use crate::wal::replay::RedoRecord;
 
@@ -53,11 +54,23 @@ impl<F: File> ScannedSegment<F> {
         };
         if record.end() <= self.valid_end
             || record.extents.as_ref().is_some_and(|it| it.may_be_stale)
+            || self.contains_uncached(record).await
         {
             return Ok(None);
         }
         let bytes = self.redo_reader.read(record).await?;
         Ok(Some(RedoRecord { bytes, extents: None, ..*record }))
+    }
+
+    /// Whether the file has exactly the bytes of a record that is not in memory. That takes one read, instead of one for each extent.
+    async fn contains_uncached(&self, record: &RedoRecord) -> bool {
+        let (Some(file), Some(extents)) = (&self.file, &record.extents) else { return false };
+        if extents.is_cached() || record.end() > self.file_bytes {
+            return false;
+        }
+        // If a sector is unreadable, the scan decides whether it matters.
+        let stored = read_chunk(file, &self.path, record.position, record.end()).await;
+        stored.is_ok_and(|stored| extents.matches(&stored))
     }
 
     /// Extends the valid content with a redo record that begins in it and ends after it.

@@ -82,16 +82,20 @@ impl<F: File> ScannedSegment<F> {
         let unrecoverable = TailKind::Unrecoverable(point.max(self.next_offset.saturating_add(1)));
         let Some((position, offsets)) = next.filter(|(_, it)| it.end <= self.end_offset_max) else {
             let is_acknowledged =
-                was_flushed || self.has_passed_batch_before(self.file_bytes).await?;
+                was_flushed || self.has_passed_batch_before(self.file_bytes, |_| true).await?;
             return Ok(if is_acknowledged { unrecoverable } else { TailKind::TornWrite });
         };
-        if self.has_passed_batch_before(position).await? {
+        // A batch with offsets that the log already has can be a stray copy, which must not cost the records after it.
+        let was_skipped = |offset| {
+            self.corrupt_ranges.iter().any(|it| (it.first_offset..it.next_offset).contains(&offset))
+        };
+        if self.has_passed_batch_before(position, was_skipped).await? {
             return Ok(unrecoverable);
         }
         let is_acknowledged = was_flushed
             || self.valid_end_from(position, offsets.start).await? - self.valid_end
                 > UNFLUSHED_BYTES_MAX
-            || self.has_passed_batch_before(self.file_bytes).await?;
+            || self.has_passed_batch_before(self.file_bytes, |_| true).await?;
         Ok(if is_acknowledged {
             TailKind::Continues(position, offsets.start)
         } else {
@@ -100,11 +104,15 @@ impl<F: File> ScannedSegment<F> {
     }
 
     /// Whether a batch between the valid content and `to` has offsets that the log has passed since its first corrupt range. Then the
-    /// log has continued with a wrong batch, such as one inside a record, and its end offset says nothing about what was flushed.
-    async fn has_passed_batch_before(&self, to: u64) -> Result<bool, StorageError> {
+    /// log may have continued with a wrong batch, such as one inside a record, and its end offset says nothing about what was flushed.
+    async fn has_passed_batch_before(
+        &self,
+        to: u64,
+        is_wanted: impl Fn(Offset) -> bool,
+    ) -> Result<bool, StorageError> {
         let Some(corrupt) = self.corrupt_ranges.first() else { return Ok(false) };
         let passed = corrupt.first_offset..self.next_offset;
-        Ok(self.find_next_valid_batch(to, passed).await?.is_some())
+        Ok(self.find_next_batch_where(to, passed, is_wanted).await?.is_some())
     }
 
     /// The position after the valid content from which the file contains something other than zeros.

@@ -19,14 +19,14 @@ pub(super) async fn mark_early_wal(
     settings: &EngineSettings,
     seen: &[LogDirContents],
 ) -> Vec<PathBuf> {
+    // A directory also lacks the file if it was closed cleanly while another one was not.
+    let is_early = seen.iter().all(|directory| directory.is_flushed.is_none());
     let mut markers = Vec::new();
     for directory in seen {
         let path = settings.log_dir(directory.index).join(EARLY_WAL);
         if directory.contains(EARLY_WAL) {
             markers.push(path);
-        } else if directory.is_flushed.is_none()
-            && directory.wal_files.iter().any(WalFileFound::may_have_entries)
-        {
+        } else if is_early && directory.wal_files.iter().any(WalFileFound::may_have_entries) {
             // The broker has to start on a full disk.
             if let Err(error) = env.write_file_atomically(&path, Bytes::new()).await {
                 tracing::warn!(path = %path.display(), %error, "cannot mark the write-ahead log of an earlier release");

@@ -161,6 +161,21 @@ fn stale_wal_of_an_early_release_is_tolerated_as_long_as_it_is_kept() {
 }
 
 #[test]
+fn directory_that_alone_was_closed_is_not_taken_for_an_early_release() {
+    let sim = Sim::new(4);
+    let log_dirs = vec![LOG_DIR.into(), "/second".into()];
+    let two = EngineSettings { log_dirs, ..settings(2) };
+    run_broker(&sim, two.clone(), async |client: SimClient| create_topics(&client).await);
+    sim.kill();
+    remove_files(&sim, "millrace-durability");
+    // Without this partition, the old write-ahead log is kept, and a marker would be too.
+    let partition = ["t-0", "other-0"].into_iter().find(|it| !files_named(&sim, it).is_empty());
+    rename(&sim, path(partition.unwrap()), "/away".into());
+    run_broker(&sim, two, async |client: SimClient| sleep(&client, 5_000).await);
+    assert!(files_named(&sim, "early-wal").is_empty());
+}
+
+#[test]
 fn discarded_redo_records_do_not_return_while_the_old_wal_is_kept() {
     let sim = machine_with_hole(1);
     rename(&sim, path("other-0"), "/other".into());

@@ -31,11 +31,20 @@ fn batches(value: &[u8]) -> Vec<Vec<u8>> {
 
 /// Recovers a segment whose recovery point is 5. The file must not change. Returns the end offset, and whether the partition accepts records.
 async fn recover(env: &Env, batches: &[Vec<u8>], job: Job) -> Result<(i64, bool), String> {
+    recover_flushed(env, batches, job, 5).await
+}
+
+async fn recover_flushed(
+    env: &Env,
+    batches: &[Vec<u8>],
+    job: Job,
+    point: i64,
+) -> Result<(i64, bool), String> {
     let (path, content) = (partition_dir().join(log_name(0)), batches.concat());
     env.create_dir(&partition_dir()).await.unwrap();
     env.write_file_atomically(&path, content.clone().into()).await.unwrap();
     let recovery_points =
-        Arc::new(LogOffsets::from([(LogId { partition: PARTITION, generation: 0 }, 5)]));
+        Arc::new(LogOffsets::from([(LogId { partition: PARTITION, generation: 0 }, point)]));
     let storage = Storage::new(env.clone(), StorageSettings { recovery_points, ..settings(false) });
     let opened = open(&storage, job).await.map_err(|error| error.to_string());
     assert!(file_bytes(env, &path).await == content, "the file has changed");
@@ -76,6 +85,37 @@ fn stray_copy_of_a_batch_after_corruption_costs_no_later_records() {
         log[3] = [&[7; 100], &log[1][..], &[7; 100]].concat();
         let job = open_job(LEADER_EPOCH, Vec::new(), SEGMENT_BYTES);
         assert_eq!(recover(&env, &log, job).await, Ok((6, true)));
+    });
+}
+
+#[test]
+fn batch_in_the_wrong_place_costs_no_records_after_both_places() {
+    let pairs = (0..7).flat_map(|from| (0..7).map(move |to| (from, to)));
+    for (from, to) in pairs.filter(|(from, to)| from != to) {
+        for is_moved in [false, true] {
+            simulate(8, async move |env| {
+                let mut log: Vec<_> = (0..9).map(|offset| batch(offset, b"value")).collect();
+                log[to] = [&[7; 100], &log[from][..], &[7; 100]].concat();
+                if is_moved {
+                    log[from].fill(0);
+                }
+                let job = open_job(LEADER_EPOCH, Vec::new(), SEGMENT_BYTES);
+                let recovered = recover_flushed(&env, &log, job, 9).await;
+                assert_eq!(recovered, Ok((9, true)), "{from} to {to}, {is_moved}");
+            });
+        }
+    }
+}
+
+#[test]
+fn log_does_not_continue_inside_an_intact_last_batch() {
+    simulate(9, async move |env| {
+        let mut log = batches(b"value");
+        log[1] = batch(1, &batch(999, b"of another log"));
+        log[5] = batch(5, &batch(1_000, b"too"));
+        log[1][MAGIC_AT] ^= 64;
+        let job = open_job(LEADER_EPOCH, Vec::new(), SEGMENT_BYTES);
+        assert!(!recover(&env, &log, job).await.unwrap().1);
     });
 }
 

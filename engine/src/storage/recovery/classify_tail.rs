@@ -82,20 +82,20 @@ impl<F: File> ScannedSegment<F> {
         let unrecoverable = TailKind::Unrecoverable(point.max(self.next_offset.saturating_add(1)));
         let Some((position, offsets)) = next.filter(|(_, it)| it.end <= self.end_offset_max) else {
             let is_acknowledged =
-                was_flushed || self.has_passed_batch_before(self.file_bytes, |_| true).await?;
+                was_flushed || self.passed_batch_before(self.file_bytes).await?.is_some();
             return Ok(if is_acknowledged { unrecoverable } else { TailKind::TornWrite });
         };
-        // A batch with offsets that the log already has can be a stray copy, which must not cost the records after it.
-        let was_skipped = |offset| {
-            self.corrupt_ranges.iter().any(|it| (it.first_offset..it.next_offset).contains(&offset))
-        };
-        if self.has_passed_batch_before(position, was_skipped).await? {
+        // What lies inside an intact batch is the value of a record. A block in the wrong place must not cost the records after it.
+        if let Some((passed, offset)) = self.passed_batch_before(position).await?
+            && self.valid_end_from(passed, offset, position).await? > position
+        {
             return Ok(unrecoverable);
         }
         let is_acknowledged = was_flushed
-            || self.valid_end_from(position, offsets.start).await? - self.valid_end
+            || self.valid_end_from(position, offsets.start, self.file_bytes).await?
+                - self.valid_end
                 > UNFLUSHED_BYTES_MAX
-            || self.has_passed_batch_before(self.file_bytes, |_| true).await?;
+            || self.passed_batch_before(self.file_bytes).await?.is_some();
         Ok(if is_acknowledged {
             TailKind::Continues(position, offsets.start)
         } else {
@@ -103,16 +103,12 @@ impl<F: File> ScannedSegment<F> {
         })
     }
 
-    /// Whether a batch between the valid content and `to` has offsets that the log has passed since its first corrupt range. Then the
-    /// log may have continued with a wrong batch, such as one inside a record, and its end offset says nothing about what was flushed.
-    async fn has_passed_batch_before(
-        &self,
-        to: u64,
-        is_wanted: impl Fn(Offset) -> bool,
-    ) -> Result<bool, StorageError> {
-        let Some(corrupt) = self.corrupt_ranges.first() else { return Ok(false) };
-        let passed = corrupt.first_offset..self.next_offset;
-        Ok(self.find_next_batch_where(to, passed, is_wanted).await?.is_some())
+    /// The position and the offset of the first batch between the valid content and `to` whose offsets the log has passed since its first
+    /// corrupt range. If there is one, the log may have continued with a wrong batch, and its end offset says nothing about what was flushed.
+    async fn passed_batch_before(&self, to: u64) -> Result<Option<(u64, Offset)>, StorageError> {
+        let Some(corrupt) = self.corrupt_ranges.first() else { return Ok(None) };
+        let found = self.find_next_valid_batch(to, corrupt.first_offset..self.next_offset).await?;
+        Ok(found.map(|(position, offsets)| (position, offsets.start)))
     }
 
     /// The position after the valid content from which the file contains something other than zeros.
@@ -133,11 +129,12 @@ impl<F: File> ScannedSegment<F> {
         Ok(None)
     }
 
-    /// The end of the valid batches that begin at `position`.
+    /// The end of the consecutive valid batches that begin from `position` on, and before `to`.
     async fn valid_end_from(
         &self,
         position: u64,
         base_offset: Offset,
+        to: u64,
     ) -> Result<u64, StorageError> {
         let Some(file) = &self.file else { return Ok(position) };
         let mut scanner = SegmentScanner::new(ScanRules {
@@ -146,15 +143,20 @@ impl<F: File> ScannedSegment<F> {
             batch_bytes_max: BATCH_BYTES_MAX,
             has_offset_gaps: true,
         });
-        let mut at = position;
-        while at < self.file_bytes {
+        let (mut at, mut end) = (position, position);
+        while at < self.file_bytes && end < to {
             let chunk = read_chunk(file, &self.path, at, self.file_bytes).await?;
             at += chunk.len() as u64;
-            if !scanner.feed(&chunk, |_| {}) {
+            let wants_more = scanner.feed(&chunk, |batch| {
+                if batch.position < to {
+                    end = batch.position + batch.bytes.len() as u64;
+                }
+            });
+            if !wants_more {
                 break;
             }
         }
-        Ok(scanner.finish().position)
+        Ok(end)
     }
 }
 

@@ -113,16 +113,6 @@ impl<F: File> ScannedSegment<F> {
         to: u64,
         offsets: Range<Offset>,
     ) -> Result<Option<(u64, Range<Offset>)>, StorageError> {
-        self.find_next_batch_where(to, offsets, |_| true).await
-    }
-
-    /// Like [`ScannedSegment::find_next_valid_batch`], among the batches whose first offset is wanted.
-    pub(super) async fn find_next_batch_where(
-        &self,
-        to: u64,
-        offsets: Range<Offset>,
-        is_wanted: impl Fn(Offset) -> bool,
-    ) -> Result<Option<(u64, Range<Offset>)>, StorageError> {
         let Some(file) = &self.file else { return Ok(None) };
         let Some(first) = self.first_written_after_end(file).await? else { return Ok(None) };
         // A batch that is intact but for a wrong offset is not the next one.
@@ -146,7 +136,6 @@ impl<F: File> ScannedSegment<F> {
             }
             if let Some(found) =
                 self.confirmed_offsets(file, position, base_offset, offsets.end).await?
-                && is_wanted(found.start)
             {
                 return Ok(Some((position, found.start.max(offsets.start)..found.end)));
             }

@@ -113,9 +113,11 @@ fn log_does_not_continue_inside_an_intact_last_batch() {
         let mut log = batches(b"value");
         log[1] = batch(1, &batch(999, b"of another log"));
         log[5] = batch(5, &batch(1_000, b"too"));
-        log[1][MAGIC_AT] ^= 64;
-        let job = open_job(LEADER_EPOCH, Vec::new(), SEGMENT_BYTES);
-        assert!(!recover(&env, &log, job).await.unwrap().1);
+        for corrupt in [1, 3] {
+            log[corrupt][MAGIC_AT] ^= 64;
+            let job = open_job(LEADER_EPOCH, Vec::new(), SEGMENT_BYTES);
+            assert!(!recover(&env, &log, job).await.unwrap().1);
+        }
     });
 }
 

@@ -1,6 +1,8 @@
 //! Classifies the bytes after the last valid batch of a log: a write that never completed, or acknowledged records that
 //! can no longer be read.
 
+use std::ops::Range;
+
 use millrace_base::limits::{BATCH_BYTES_MAX, BLOCK_BYTES};
 use millrace_formats::record::layout::PREFIX_BYTES;
 use millrace_formats::types::Offset;
@@ -81,21 +83,18 @@ impl<F: File> ScannedSegment<F> {
             self.find_next_valid_batch(self.file_bytes, self.next_offset..Offset::MAX).await?;
         let unrecoverable = TailKind::Unrecoverable(point.max(self.next_offset.saturating_add(1)));
         let Some((position, offsets)) = next.filter(|(_, it)| it.end <= self.end_offset_max) else {
-            let is_acknowledged =
-                was_flushed || self.passed_batch_before(self.file_bytes).await?.is_some();
+            let is_acknowledged = was_flushed || self.has_passed_batch().await?;
             return Ok(if is_acknowledged { unrecoverable } else { TailKind::TornWrite });
         };
-        // What lies inside an intact batch is the value of a record. A block in the wrong place must not cost the records after it.
-        if let Some((passed, offset)) = self.passed_batch_before(position).await?
-            && self.valid_end_from(passed, offset, position).await? > position
-        {
+        // Passed batches alone do not stop the log: a block in the wrong place must not cost the records after it.
+        if self.is_inside_passed_batch(position).await? {
             return Ok(unrecoverable);
         }
         let is_acknowledged = was_flushed
             || self.valid_end_from(position, offsets.start, self.file_bytes).await?
                 - self.valid_end
                 > UNFLUSHED_BYTES_MAX
-            || self.passed_batch_before(self.file_bytes).await?.is_some();
+            || self.has_passed_batch().await?;
         Ok(if is_acknowledged {
             TailKind::Continues(position, offsets.start)
         } else {
@@ -103,12 +102,30 @@ impl<F: File> ScannedSegment<F> {
         })
     }
 
-    /// The position and the offset of the first batch between the valid content and `to` whose offsets the log has passed since its first
-    /// corrupt range. If there is one, the log may have continued with a wrong batch, and its end offset says nothing about what was flushed.
-    async fn passed_batch_before(&self, to: u64) -> Result<Option<(u64, Offset)>, StorageError> {
-        let Some(corrupt) = self.corrupt_ranges.first() else { return Ok(None) };
-        let found = self.find_next_valid_batch(to, corrupt.first_offset..self.next_offset).await?;
-        Ok(found.map(|(position, offsets)| (position, offsets.start)))
+    /// The offsets that the log has passed since its first corrupt range.
+    fn passed_offsets(&self) -> Option<Range<Offset>> {
+        self.corrupt_ranges.first().map(|corrupt| corrupt.first_offset..self.next_offset)
+    }
+
+    /// Whether a batch after the valid content has passed offsets. Then the log may have continued with a wrong batch, and its end offset
+    /// says nothing about what was flushed.
+    async fn has_passed_batch(&self) -> Result<bool, StorageError> {
+        let Some(passed) = self.passed_offsets() else { return Ok(false) };
+        Ok(self.find_next_valid_batch(self.file_bytes, passed).await?.is_some())
+    }
+
+    /// Whether `position` lies inside such a batch, and so in the value of a record.
+    async fn is_inside_passed_batch(&self, position: u64) -> Result<bool, StorageError> {
+        let Some(passed) = self.passed_offsets() else { return Ok(false) };
+        let mut next = self.find_next_valid_batch(position, passed.clone()).await?;
+        while let Some((start, offsets)) = next {
+            let end = self.valid_end_from(start, offsets.start, position).await?;
+            if end > position {
+                return Ok(true);
+            }
+            next = self.find_valid_batch(end.max(start + 1), position, passed.clone()).await?;
+        }
+        Ok(false)
     }
 
     /// The position after the valid content from which the file contains something other than zeros.

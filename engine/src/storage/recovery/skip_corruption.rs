@@ -116,7 +116,18 @@ impl<F: File> ScannedSegment<F> {
         let Some(file) = &self.file else { return Ok(None) };
         let Some(first) = self.first_written_after_end(file).await? else { return Ok(None) };
         // A batch that is intact but for a wrong offset is not the next one.
-        let mut from = first + u64::from(matches!(self.stop, StopReason::BadOffset { .. }));
+        let from = first + u64::from(matches!(self.stop, StopReason::BadOffset { .. }));
+        self.find_valid_batch(from, to, offsets).await
+    }
+
+    /// Like [`ScannedSegment::find_next_valid_batch`], from the position `from` on.
+    pub(super) async fn find_valid_batch(
+        &self,
+        mut from: u64,
+        to: u64,
+        offsets: Range<Offset>,
+    ) -> Result<Option<(u64, Range<Offset>)>, StorageError> {
+        let Some(file) = &self.file else { return Ok(None) };
         let to = to.min(self.written_end());
         while from < to {
             let mut probe = CorruptionProbe::new(offsets.start, from, BATCH_BYTES_MAX);

@@ -191,6 +191,11 @@ impl Machine {
         self.process.borrow().is_some() || self.controller.borrow().is_some()
     }
 
+    /// Whether its broker has been asked to stop, and still runs.
+    pub fn is_shutting_down(&self) -> bool {
+        self.process.borrow().as_ref().is_some_and(|process| process.is_shutting_down)
+    }
+
     /// Starts the node, as the launcher does, with random settings.
     pub fn start(&self, layout: &Layout, history: &Rc<History>, relay: &Rc<Relay>) {
         self.has_disk_fault.set(self.is_broker && self.is_disk_full.get());

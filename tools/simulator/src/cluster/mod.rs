@@ -309,7 +309,10 @@ impl Cluster {
         clients.is_ending.set(true);
         let is_recovered = || {
             self.layout.nodes().for_each(|id| self.start_node(id));
-            clients.running_producers.get() == 0 && !self.has_lagging_replica()
+            // A shutdown can outlast the failures, and nothing would start its node later.
+            !self.machines.iter().any(|machine| machine.is_shutting_down())
+                && clients.running_producers.get() == 0
+                && !self.has_lagging_replica()
         };
         if !self.run_until(RECOVERY_MS_MAX, is_recovered) && self.context.failure().is_none() {
             let producers = clients.running_producers.get();

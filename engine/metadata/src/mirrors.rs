@@ -6,7 +6,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use millrace_formats::splitmix::mix;
-use millrace_formats::types::{ProducerId, TimestampMs, TopicId};
+use millrace_formats::types::{LeaderEpoch, Offset, ProducerId, TimestampMs, TopicId};
 
 use crate::configs::{ConfigMap, ConfigResource, Configs, ResourceKind};
 use crate::{MetadataImage, record};
@@ -69,6 +69,8 @@ pub enum Mark {
     LateStart,
     /// The offset from which records have to be quarantined before anything is copied.
     Cut,
+    /// The leader epoch in which the last cut was completed, and the offset at which the log ended then, with a space between them.
+    LastCut,
     /// When the copy began again from an empty log, or 0 if it continues older records.
     Began,
     /// Why the source no longer continues the copy.
@@ -86,6 +88,7 @@ impl Mark {
         let name = match self {
             Self::LateStart => "late",
             Self::Cut => "cut",
+            Self::LastCut => "lastcut",
             Self::Began => "began",
             Self::Failure => "failure",
             Self::End => "end",
@@ -204,6 +207,12 @@ impl<'a> MirroredTopic<'a> {
     #[must_use]
     pub fn mark<T: FromStr>(self, mark: Mark, partition: i32) -> Option<T> {
         self.values.get(&mark.key(partition))?.parse().ok()
+    }
+
+    /// The value of [`Mark::LastCut`].
+    pub(crate) fn last_cut(self, partition: i32) -> Option<(LeaderEpoch, Offset)> {
+        let (epoch, offset) = text(self.values, &Mark::LastCut.key(partition)).split_once(' ')?;
+        epoch.parse().ok().zip(offset.parse().ok())
     }
 
     /// Whether a partition has a mark.

@@ -96,6 +96,7 @@ fn accept_report(
             let is_empty = report.offset == 0;
             mark(Mark::LateStart, is_empty.then_some(""));
             mark(Mark::Began, Some(&if is_empty { now_ms } else { 0 }.to_string()));
+            mark(Mark::LastCut, Some(&format!("{} {}", report.leader_epoch, report.offset)));
             mark(Mark::Cut, None);
         }
         ChangeMirror::REPORT_END if link.state() == MirrorState::Stopping => {

@@ -92,11 +92,12 @@ impl Cluster {
     /// The call with which a new process of a broker registers after a crash. It has two log directories.
     fn new_process(&mut self, id: NodeId) -> Box<JoinBroker> {
         self.incarnations += 1;
-        let registration = BrokerRegistration {
+        let mut registration = BrokerRegistration {
             incarnation_id: Uuid(self.incarnations),
             log_dirs: vec![log_dir(id, 0), log_dir(id, 1)],
             ..registration(id)
         };
+        registration.features.push(crate::mirrors::MIRROR_FEATURE.into());
         Box::new(JoinBroker {
             registration,
             previous_broker_epoch: -1,

@@ -8,6 +8,7 @@ use millrace_formats::types::{LeaderEpoch, NodeId, Offset};
 use super::{Cluster, MIN_ISR, SESSION_MS, UNCLEAN, WITH_ELR, WITHOUT_ELR, log_dir, outcome};
 use crate::controller::call::{ElectLeaders, UnregisterBroker};
 use crate::controller::cluster_calls::Activate;
+use crate::controller::mirror_change::{ChangeMirror, ChangedPartition, ChangedTopic};
 use crate::image_builder::ImageBuilder;
 use crate::log_summary::{LogReport, LogSummary};
 use crate::record;
@@ -76,6 +77,28 @@ impl Cluster {
         cluster.create(replicas);
         (1..=3).for_each(|id| cluster.kill(id));
         (cluster, first)
+    }
+
+    /// A reversed mirror has cut the log at `offset` in the returned epoch, while broker 1 was down. Then broker 2 was killed.
+    fn after_missed_cut(offset: Offset) -> (Self, LeaderEpoch) {
+        let mut cluster = Self::new(WITH_ELR, 0);
+        cluster.host.call(Box::new(ChangeMirror::new(ChangeMirror::CREATE, "m"))).unwrap();
+        (1..=2).for_each(|id| cluster.start(id, false));
+        cluster.create(&[1, 2]);
+        cluster.kill(1);
+        for action in [ChangeMirror::START, ChangeMirror::REPORT_CUT] {
+            let (id, leader_epoch) = (cluster.at(0).topic_id, cluster.partition().leader_epoch);
+            let partitions = vec![ChangedPartition { leader_epoch, offset, ..Default::default() }];
+            let topics =
+                vec![ChangedTopic { name: "t".into(), id, partitions, ..Default::default() }];
+            cluster
+                .host
+                .call(Box::new(ChangeMirror { topics, ..ChangeMirror::new(action, "m") }))
+                .unwrap();
+        }
+        let epoch = cluster.partition().leader_epoch;
+        cluster.kill(2);
+        (cluster, epoch)
     }
 
     fn elect_uncleanly(&mut self) -> String {
@@ -155,6 +178,25 @@ fn repaired_replica_replaces_an_intact_one_only_if_that_lacks_committed_records(
         assert_eq!(cluster.leader(), -1);
         cluster.return_with(3, &[(0, 10)]);
         assert_eq!(cluster.leader(), leader);
+    }
+}
+
+#[test]
+fn records_that_a_mirror_has_quarantined_win_no_election() {
+    for (cut, of_other, of_leader, leader) in [
+        (17, &[(0, 21)][..], &[(0, 17)][..], 2),
+        (17, &[(0, 17), (1, 21)], &[(0, 17)], 2),
+        (0, &[(0, 21)], &[], 2),
+        // The disk of the last leader lacks records from before the cut, or after it.
+        (17, &[(0, 21)], &[(0, 16)], 1),
+        (17, &[(0, 17), (2, 21)], &[(0, 17)], 1),
+    ] {
+        let (mut cluster, epoch) = Cluster::after_missed_cut(cut);
+        assert_eq!(epoch, 2);
+        cluster.restart(1, true);
+        cluster.report(1, Some(LogSummary { high_watermark: 21, ..log(of_other) }));
+        cluster.return_with(2, of_leader);
+        assert_eq!(cluster.leader(), leader, "{of_other:?} and {of_leader:?}");
     }
 }
 

@@ -32,25 +32,8 @@ pub struct LogReport {
 }
 
 impl LogSummary {
-    fn last_epoch(&self) -> Option<LeaderEpoch> {
+    pub(crate) fn last_epoch(&self) -> Option<LeaderEpoch> {
         self.epoch_ends.last().map(|(epoch, _)| *epoch)
-    }
-
-    /// Disregards the records from `offset` on, if the replica has missed that the leader of `epoch` cut the log there. It then ranks below
-    /// a replica that has made the cut.
-    pub(crate) fn apply_missed_cut(&mut self, epoch: LeaderEpoch, offset: Offset) {
-        if self.end_offset <= offset || self.last_epoch().is_none_or(|last| last >= epoch) {
-            return;
-        }
-        let before = self.epoch_ends.iter().take_while(|(_, end)| *end < offset).count();
-        self.epoch_ends.truncate(before + 1);
-        if let Some((last, end)) = self.epoch_ends.last_mut() {
-            *end = offset;
-            self.committed_epoch = self.committed_epoch.min(*last);
-        }
-        self.end_offset = offset;
-        self.high_watermark = self.high_watermark.min(offset);
-        self.has_lost_tail = true;
     }
 
     /// Whether this log ends in a later epoch than `other`, or later in the same one. The length alone would prefer the unreplicated

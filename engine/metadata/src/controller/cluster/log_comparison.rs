@@ -4,7 +4,7 @@
 //! the logs of other replicas do not contradict it. `docs/internals/decisions/0045-elections-after-crashes.md` has the reasons.
 
 use millrace_base::inject_fault;
-use millrace_formats::types::NodeId;
+use millrace_formats::types::{LeaderEpoch, NodeId, Offset};
 
 use super::reported_logs::ReplicaLog;
 use crate::log_summary::LogSummary;
@@ -41,6 +41,37 @@ impl<'a> Candidate<'a> {
 
     const fn is_pending(&self) -> bool {
         matches!(self.log, ReplicaLog::Pending)
+    }
+}
+
+/// A mirror has quarantined the end of the log. A replica that was out of sync still has those records, and must not win with them.
+pub(super) struct Cut {
+    epoch: LeaderEpoch,
+    /// What counts of such a replica. It has no epochs, so only its length is compared, and it ranks below a log that was cut.
+    rest: LogSummary,
+}
+
+impl Cut {
+    pub fn new((epoch, end_offset): (LeaderEpoch, Offset)) -> Self {
+        let rest = LogSummary {
+            end_offset,
+            epoch_ends: Vec::new(),
+            high_watermark: end_offset,
+            committed_epoch: -1,
+            has_lost_tail: true,
+        };
+        Self { epoch, rest }
+    }
+
+    /// A witness keeps its log: it was in sync, so an unclean election has brought the records back.
+    pub fn apply<'a>(&'a self, replica: &mut Candidate<'a>) {
+        let has_missed = |log: &LogSummary| {
+            log.end_offset > self.rest.end_offset
+                && log.last_epoch().is_some_and(|last| last < self.epoch)
+        };
+        if !replica.is_witness() && replica.known_log().is_some_and(has_missed) {
+            replica.log = ReplicaLog::Known(&self.rest);
+        }
     }
 }
 

@@ -4,12 +4,13 @@ use millrace_base::inject_fault;
 use millrace_formats::types::{NodeId, TopicPartition, Uuid};
 
 use super::ClusterState;
-use super::log_comparison::{self, Candidate, Choice};
+use super::log_comparison::{self, Candidate, Choice, Cut};
 use super::reported_logs::ReplicaLog;
 use super::topic_rules::TopicRules;
 use crate::MetadataImage;
 use crate::cluster::BrokerImage;
 use crate::controller::Controller;
+use crate::mirrors::MirroredTopic;
 use crate::record::{self, LEVEL_DIRECTORIES};
 use crate::topics::{DIRECTORY_UNASSIGNED, NO_LEADER, NO_LEADER_CHANGE, PartitionImage};
 
@@ -269,8 +270,18 @@ impl Target<'_> {
                 is_new: self.adding.contains(&id),
             }
         };
-        let replicas: Vec<_> = self.replicas.iter().map(candidate).collect();
+        let cut = self.last_cut();
+        let mut replicas: Vec<_> = self.replicas.iter().map(candidate).collect();
+        if let Some(cut) = &cut {
+            replicas.iter_mut().for_each(|replica| cut.apply(replica));
+        }
         log_comparison::choose(&replicas, last_leader, self.election == Election::Unclean)
+    }
+
+    fn last_cut(&self) -> Option<Cut> {
+        let topic = self.image.topics.by_id(self.rules.topic_id)?;
+        let link = MirroredTopic::named(&self.image.configs, &topic.name)?;
+        link.last_cut(self.current.index).map(Cut::new)
     }
 
     fn clean_leader(&self) -> Option<NodeId> {

@@ -9,7 +9,6 @@ use crate::MetadataImage;
 use crate::cluster::BrokerImage;
 use crate::delta::MetadataDelta;
 use crate::log_summary::{LogReport, LogSummary, SUMMARY_EPOCHS_MAX};
-use crate::mirrors::MirroredTopic;
 use crate::topics::{NO_LEADER, PartitionImage};
 
 /// How long elections wait for a fenced broker to open its logs. Milliseconds.
@@ -73,7 +72,7 @@ impl ReportedLogs {
             self.sender(broker).filter(|_| broker.fenced).map_or(now, |it| it.fenced_since);
         let sender = Sender { epoch: broker.epoch, reports_logs: reports.is_some(), fenced_since };
         self.senders.insert(broker.id, sender);
-        for mut report in reports.into_iter().flatten() {
+        for report in reports.into_iter().flatten() {
             let is_current = image.topics.partition(report.partition).is_some_and(|it| {
                 it.leader == NO_LEADER
                     && it.leader_epoch == report.leader_epoch
@@ -81,7 +80,6 @@ impl ReportedLogs {
             });
             let epochs = report.log.as_ref().map_or(0, |log| log.epoch_ends.len());
             if is_current && epochs <= SUMMARY_EPOCHS_MAX {
-                apply_last_cut(image, &mut report);
                 let replicas = self.by_partition.entry(report.partition).or_default();
                 replicas.insert(broker.id, (broker.epoch, report));
                 self.has_news = true;
@@ -115,17 +113,6 @@ impl ReportedLogs {
         for partition in led.chain(delta.partitions_deleted()) {
             self.by_partition.remove(&partition.id());
         }
-    }
-}
-
-/// A replica that was out of sync when a mirror quarantined records still has them, and must not win an election with them.
-fn apply_last_cut(image: &MetadataImage, report: &mut LogReport) {
-    if let Some(log) = &mut report.log
-        && let Some(topic) = image.topics.by_id(report.partition.topic_id)
-        && let Some(link) = MirroredTopic::named(&image.configs, &topic.name)
-        && let Some((epoch, offset)) = link.last_cut(report.partition.partition)
-    {
-        log.apply_missed_cut(epoch, offset);
     }
 }
 

@@ -96,6 +96,7 @@ impl Cluster {
                 .call(Box::new(ChangeMirror { topics, ..ChangeMirror::new(action, "m") }))
                 .unwrap();
         }
+        cluster.run(100, &[2]);
         let epoch = cluster.partition().leader_epoch;
         cluster.kill(2);
         (cluster, epoch)
@@ -185,19 +186,34 @@ fn repaired_replica_replaces_an_intact_one_only_if_that_lacks_committed_records(
 fn records_that_a_mirror_has_quarantined_win_no_election() {
     for (cut, of_other, of_leader, leader) in [
         (17, &[(0, 21)][..], &[(0, 17)][..], 2),
-        (17, &[(0, 17), (1, 21)], &[(0, 17)], 2),
+        (17, &[(1, 21)], &[(0, 17)], 2),
         (0, &[(0, 21)], &[], 2),
         // The disk of the last leader lacks records from before the cut, or after it.
         (17, &[(0, 21)], &[(0, 16)], 1),
-        (17, &[(0, 17), (2, 21)], &[(0, 17)], 1),
+        (17, &[(2, 21)], &[(0, 17)], 1),
     ] {
-        let (mut cluster, epoch) = Cluster::after_missed_cut(cut);
-        assert_eq!(epoch, 2);
-        cluster.restart(1, true);
-        cluster.report(1, Some(LogSummary { high_watermark: 21, ..log(of_other) }));
-        cluster.return_with(2, of_leader);
-        assert_eq!(cluster.leader(), leader, "{of_other:?} and {of_leader:?}");
+        for has_flushed in [true, false] {
+            let (mut cluster, epoch) = Cluster::after_missed_cut(cut);
+            assert_eq!(epoch, 2);
+            cluster.restart(1, true);
+            let committed_epoch = of_other[0].0;
+            cluster.report(
+                1,
+                Some(LogSummary { high_watermark: 21, committed_epoch, ..log(of_other) }),
+            );
+            cluster.restart(2, has_flushed);
+            cluster.report(2, Some(log(of_leader)));
+            assert_eq!(cluster.leader(), leader, "{of_other:?} and {of_leader:?}");
+        }
     }
+}
+
+#[test]
+fn witness_keeps_quarantined_records_that_have_returned() {
+    let (mut cluster, _) = Cluster::after_missed_cut(17);
+    cluster.return_with(1, &[(0, 17)]);
+    cluster.return_with(2, &[(0, 21)]);
+    assert_eq!(cluster.leader(), 2);
 }
 
 #[test]

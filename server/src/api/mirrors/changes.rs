@@ -13,7 +13,7 @@ use crate::protocol::ErrorCode;
 use crate::protocol::messages::{MillraceMirrorRequest, MillraceMirrorResponse};
 
 /// The records of a topic besides its settings and partitions.
-const TOPIC_RECORDS: usize = 5;
+const TOPIC_RECORDS: usize = 8;
 
 pub(super) fn invalid(message: impl Into<String>) -> ApiError {
     ApiError::with_message(ErrorCode::InvalidRequest, message.into())
@@ -73,8 +73,10 @@ pub(in crate::api) async fn decide(
 pub(super) fn in_parts(action: i8, mirror: &str, topics: Vec<ChangedTopic>) -> Vec<ChangeMirror> {
     let (mut parts, mut records) = (Vec::<ChangeMirror>::new(), 0);
     for topic in topics {
-        let partitions = topic.partition_count.unsigned_abs() as usize + topic.partitions.len();
-        let size = TOPIC_RECORDS + topic.settings.len() + 3 * partitions;
+        // A reversal lists its partitions, and removes all of their earlier marks.
+        let of_partitions =
+            3 * topic.partition_count.unsigned_abs() as usize + 7 * topic.partitions.len();
+        let size = TOPIC_RECORDS + topic.settings.len() + of_partitions;
         records += size;
         match parts.last_mut().filter(|_| records <= CALL_RECORDS_MAX) {
             Some(part) => part.topics.push(topic),

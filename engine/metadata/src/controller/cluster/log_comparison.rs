@@ -47,12 +47,17 @@ impl<'a> Candidate<'a> {
 /// A mirror has quarantined the end of the log. A replica that was out of sync still has those records, and must not win with them.
 pub(super) struct Cut {
     epoch: LeaderEpoch,
+    offset: Offset,
     /// What counts of such a replica. It has no epochs, so only its length is compared, and it ranks below a log that was cut.
     rest: LogSummary,
 }
 
 impl Cut {
-    pub fn new((epoch, end_offset): (LeaderEpoch, Offset)) -> Self {
+    pub fn new((epoch, offset): (LeaderEpoch, Offset), replicas: &[Candidate<'_>]) -> Self {
+        // After an unclean election, a log with newer records can end before the cut. It must not lose for being shorter.
+        let end_offset = (replicas.iter().filter_map(Candidate::known_log))
+            .filter(|log| log.last_epoch().is_some_and(|last| last >= epoch))
+            .fold(offset, |end, log| end.min(log.end_offset));
         let rest = LogSummary {
             end_offset,
             epoch_ends: Vec::new(),
@@ -60,14 +65,13 @@ impl Cut {
             committed_epoch: -1,
             has_lost_tail: true,
         };
-        Self { epoch, rest }
+        Self { epoch, offset, rest }
     }
 
     /// A witness keeps its log: it was in sync, so an unclean election has brought the records back.
     pub fn apply<'a>(&'a self, replica: &mut Candidate<'a>) {
         let has_missed = |log: &LogSummary| {
-            log.end_offset > self.rest.end_offset
-                && log.last_epoch().is_some_and(|last| last < self.epoch)
+            log.end_offset > self.offset && log.last_epoch().is_some_and(|last| last < self.epoch)
         };
         if !replica.is_witness() && replica.known_log().is_some_and(has_missed) {
             replica.log = ReplicaLog::Known(&self.rest);

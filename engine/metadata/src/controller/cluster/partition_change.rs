@@ -270,18 +270,18 @@ impl Target<'_> {
                 is_new: self.adding.contains(&id),
             }
         };
-        let cut = self.last_cut();
         let mut replicas: Vec<_> = self.replicas.iter().map(candidate).collect();
+        let cut = self.last_cut(&replicas);
         if let Some(cut) = &cut {
             replicas.iter_mut().for_each(|replica| cut.apply(replica));
         }
         log_comparison::choose(&replicas, last_leader, self.election == Election::Unclean)
     }
 
-    fn last_cut(&self) -> Option<Cut> {
+    fn last_cut(&self, replicas: &[Candidate<'_>]) -> Option<Cut> {
         let topic = self.image.topics.by_id(self.rules.topic_id)?;
         let link = MirroredTopic::named(&self.image.configs, &topic.name)?;
-        link.last_cut(self.current.index).map(Cut::new)
+        link.last_cut(self.current.index).map(|cut| Cut::new(cut, replicas))
     }
 
     fn clean_leader(&self) -> Option<NodeId> {

@@ -191,6 +191,9 @@ fn records_that_a_mirror_has_quarantined_win_no_election() {
         // The disk of the last leader lacks records from before the cut, or after it.
         (17, &[(0, 21)], &[(0, 16)], 1),
         (17, &[(2, 21)], &[(0, 17)], 1),
+        // An unclean election has shortened the log since the cut, and producers have continued it.
+        (17, &[(0, 21)], &[(0, 10), (2, 12)], 2),
+        (17, &[(0, 21)], &[(2, 17)], 2),
     ] {
         for has_flushed in [true, false] {
             let (mut cluster, epoch) = Cluster::after_missed_cut(cut);

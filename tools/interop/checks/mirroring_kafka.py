@@ -1,5 +1,6 @@
 """Applications switch from Apache Kafka to a mirror."""
 
+import contextlib
 import signal
 
 import kafka_node
@@ -19,6 +20,7 @@ from .secured import AUTHORIZER, Site, jaas, password, set_password
 
 WITH_JAVA = OPTIONS | {"needs": ("venv", "jars", "applications", "openssl"), "seconds": 900, "long": True}
 LATER_NUMBERS = 400
+REPARTITION = "counter-totals-repartition"
 
 
 class KafkaWithZooKeeper(Kafka):
@@ -30,25 +32,59 @@ class KafkaWithZooKeeper(Kafka):
         return kafka_node.command(file, heap="512m", jars=self.jars)
 
 
-def switch_applications(context: Context, source: Broker, copy: Broker, settings: dict[str, object]) -> None:
-    """Each group has to read each number exactly once, and Kafka Streams has to restore its state from the copy."""
+def repartition_ranges(side: Broker) -> list[tuple[int, int]]:
+    """The start and the end of each partition."""
+    from confluent_kafka import TopicPartition
+    with contextlib.closing(confluent.consumer(side, "ranges", **{"isolation.level": "read_uncommitted"})) as reader:
+        return [reader.get_watermark_offsets(TopicPartition(REPARTITION, partition), WAIT_SECONDS) for partition in range(PARTITIONS)]
+
+
+def restart_after_purge(mirror: Mirror, source: Broker, copy: Broker) -> None:
+    """While the copy is down, Kafka Streams deletes records that it has processed."""
+    confluent.until(lambda: all(start < end for start, end in repartition_ranges(copy)), "a partition has no copy", WAIT_SECONDS)
+    copy.kill()
+    missed = repartition_ranges(source)
+    confluent.until(lambda: all(start > end for (start, _), (_, end) in zip(repartition_ranges(source), missed)),
+                    "Kafka Streams deletes no records", WAIT_SECONDS)
+    copy.start()
+
+    def failed() -> list[str]:
+        return [it["topic"] for it in mirror.describe()["partitions"] if it["state"] == "FAILED"]
+    confluent.until(lambda: failed() == [REPARTITION] * PARTITIONS, lambda: f"partitions of {failed()} have failed", WAIT_SECONDS)
+
+
+def switch_applications(context: Context, source: Broker, copy: Broker, settings: dict[str, object], *, purges: bool) -> None:
+    """Each group has to read each number exactly once, and Kafka Streams has to restore its state from the copy.
+
+    The manual has two ways to deal with the purges of repartition topics: to turn them off, or to copy these topics again.
+    """
     from confluent_kafka import TopicPartition
     context.broker, mirror = source, Mirror(context, source, copy, settings)
     numbers = Numbers(context, "numbers")
     mirror.start()
-    counter, groups = StreamsCounter(context, numbers), {it: Group(context, it.__name__, numbers) for it in (JavaMember, RdkafkaMember)}
+    options = context.work / "streams.properties"
+    options.write_text("" if purges else "repartition.purge.interval.ms=9223372036854775807\n")
+    counter = StreamsCounter(context, numbers, options=[options])
+    groups = {it: Group(context, it.__name__, numbers) for it in (JavaMember, RdkafkaMember)}
     members = {kind: group.join(kind, "classic") for kind, group in groups.items()}
     for reader in (counter, *groups.values()):
         reader.wait_for_progress("in the source")
     mirror.await_text("Groups with copied offsets", "counter-")
     mirror.expect_refusal("nothing was changed", "--stop", "--timeout", 3000)
-    copy.kill()
-    copy.start()
+    if purges:
+        restart_after_purge(mirror, source, copy)
+    else:
+        copy.kill()
+        copy.start()
     for kind, group in groups.items():
         group.leave(members[kind])
     # The source aborts its open transaction after a timeout.
     counter.client.stop(signal.SIGKILL)
     first_later = numbers.finish()
+    if purges:
+        mirror.command("--recover", "--accept-loss", "--topics", ".*-repartition")
+    else:
+        expect(not any(start for start, _ in repartition_ranges(source)), "Kafka Streams has deleted records")
     mirror.switch()
     counter.output.reader.close()
     source.kill()
@@ -82,7 +118,7 @@ def from_zookeeper(context: Context) -> None:
         for compression in ("none", "gzip"):
             write(source, "ancient", 10, **{"enable.idempotence": False, "compression.type": compression})
         ancient = confluent.read_partitions(source, "ancient", 1)
-        switch_applications(context, source, copy, {})
+        switch_applications(context, source, copy, {}, purges=False)
         expect(confluent.read_partitions(copy, "ancient", 1) == ancient, "messages of the old format differ")
     zookeeper.kill()
 
@@ -112,6 +148,6 @@ def from_secured(context: Context) -> None:
         take_jobs(source, 3)
         switch_applications(context, source, copy, site.authority.trust | {
             "bootstrap.servers": f"127.0.0.1:{port}", "security.protocol": "SASL_SSL", "sasl.mechanism": mechanism,
-            "sasl.jaas.config": jaas(mechanism, username="mirror", password=password("mirror"))})
+            "sasl.jaas.config": jaas(mechanism, username="mirror", password=password("mirror"))}, purges=True)
         write(copy, "jobs", 2, text="waiting")
         expect(take_jobs(copy, 2) == ["waiting 0", "waiting 1"], "the queue does not continue")

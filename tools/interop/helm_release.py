@@ -19,6 +19,8 @@ IMAGE = "--set=broker.image.repository=millrace"
 CLUSTER = "--set=broker.replicas=3,controller.replicas=3"
 KAFKA = "--set=controller.kind=kafka"
 NAME = "demo-millrace"
+# Helm's client of Kubernetes sometimes logs that Helm itself has ended its watch of a hook.
+CANCELLED_WATCH = re.compile(r"^I\d+ .*watch ended with error.*context canceled.*\n?", re.MULTILINE)
 
 
 class Release:
@@ -37,7 +39,7 @@ class Release:
         file.write_text(json.dumps(values or {}))
         notes, error = helm(self.plane.work, "upgrade", "--install", "demo", chart, f"--namespace={self.namespace}", *self.FLAGS,
                             f"--values={file}", *flags, code=code)
-        expect(code or not error, f"Helm printed warnings:\n{error}")
+        expect(code or not CANCELLED_WATCH.sub("", error), f"Helm printed warnings:\n{error}")
         self.notes = notes or self.notes
         return error
 

@@ -36,6 +36,12 @@ impl LogSummary {
         self.epoch_ends.last().map(|(epoch, _)| *epoch)
     }
 
+    /// Whether this log is known to have the last record of `other`, and so the same history up to there.
+    pub(crate) fn continues(&self, other: &Self) -> bool {
+        (self.epoch_ends.iter())
+            .any(|&(epoch, end)| Some(epoch) == other.last_epoch() && end >= other.end_offset)
+    }
+
     /// Whether this log ends in a later epoch than `other`, or later in the same one. The length alone would prefer the unreplicated
     /// records of a former leader to those that its successor has acknowledged.
     #[must_use]
@@ -53,9 +59,7 @@ impl LogSummary {
     #[must_use]
     pub fn supersedes(&self, other: &Self) -> bool {
         let includes = |(_, epoch): (LeaderEpoch, LeaderEpoch)| {
-            let continues =
-                |&(own, end): &(LeaderEpoch, Offset)| own == epoch && end >= other.end_offset;
-            self.committed_epoch > epoch || self.epoch_ends.iter().any(continues)
+            self.committed_epoch > epoch || self.continues(other)
         };
         self.is_ahead_of(other) && self.last_epoch().zip(other.last_epoch()).is_none_or(includes)
     }

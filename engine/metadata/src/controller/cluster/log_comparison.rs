@@ -23,6 +23,8 @@ pub(super) struct Candidate<'a> {
     pub has_just_left: bool,
     /// Whether a reassignment adds it, so that it may never have had any.
     pub is_new: bool,
+    /// The epoch in which a mirror has last quarantined the end of the partition's log, and the offset at which it has cut it.
+    pub last_cut: Option<(LeaderEpoch, Offset)>,
 }
 
 impl<'a> Candidate<'a> {
@@ -42,40 +44,28 @@ impl<'a> Candidate<'a> {
     const fn is_pending(&self) -> bool {
         matches!(self.log, ReplicaLog::Pending)
     }
-}
 
-/// A mirror has quarantined the end of the log. A replica that was out of sync still has those records, and must not win with them.
-pub(super) struct Cut {
-    epoch: LeaderEpoch,
-    offset: Offset,
-    /// What counts of such a replica. It has no epochs, so only its length is compared, and it ranks below a log that was cut.
-    rest: LogSummary,
-}
-
-impl Cut {
-    pub fn new((epoch, offset): (LeaderEpoch, Offset), replicas: &[Candidate<'_>]) -> Self {
-        // After an unclean election, a log with newer records can end before the cut. It must not lose for being shorter.
-        let end_offset = (replicas.iter().filter_map(Candidate::known_log))
-            .filter(|log| log.last_epoch().is_some_and(|last| last >= epoch))
-            .fold(offset, |end, log| end.min(log.end_offset));
-        let rest = LogSummary {
-            end_offset,
-            epoch_ends: Vec::new(),
-            high_watermark: end_offset,
-            committed_epoch: -1,
-            has_lost_tail: true,
+    /// Whether it still has quarantined records. A witness was in sync, so an unclean election has brought its records back.
+    fn has_missed_cut(&self) -> bool {
+        let has_missed = |(log, (epoch, offset)): (&LogSummary, (LeaderEpoch, Offset))| {
+            log.end_offset > offset && log.last_epoch().is_some_and(|last| last < epoch)
         };
-        Self { epoch, offset, rest }
+        !self.is_witness() && self.known_log().zip(self.last_cut).is_some_and(has_missed)
     }
 
-    /// A witness keeps its log: it was in sync, so an unclean election has brought the records back.
-    pub fn apply<'a>(&'a self, replica: &mut Candidate<'a>) {
-        let has_missed = |log: &LogSummary| {
-            log.end_offset > self.offset && log.last_epoch().is_some_and(|last| last < self.epoch)
-        };
-        if !replica.is_witness() && replica.known_log().is_some_and(has_missed) {
-            replica.log = ReplicaLog::Known(&self.rest);
-        }
+    /// Whether `other` has missed the cut, while this log has records from after the cut, or all of those before it.
+    fn outranks_by_cut(&self, other: &Self) -> bool {
+        let logs = self.known_log().zip(other.known_log());
+        let Some(((log, stale), (epoch, offset))) = logs.zip(self.last_cut) else { return false };
+        let is_newer = log.last_epoch().is_some_and(|last| last >= epoch);
+        // The length alone proves nothing: a deposed leader has other records, and a new replica reaches a cut at 0.
+        let reaches_cut = log.end_offset >= offset && (self.is_witness() || stale.continues(log));
+        other.has_missed_cut() && !self.has_missed_cut() && (is_newer || reaches_cut)
+    }
+
+    /// Corrects `by_logs`, which says whether this replica would win against `other` if no records were quarantined.
+    fn wins_against(&self, other: &Self, by_logs: bool) -> bool {
+        self.outranks_by_cut(other) || (by_logs && !other.outranks_by_cut(self))
     }
 }
 
@@ -162,7 +152,8 @@ fn most_recent(replicas: &[Candidate<'_>]) -> Choice {
     }
     let best = running.iter().fold(first, |best, other| {
         let logs = other.known_log().zip(best.known_log());
-        if logs.is_some_and(|(log, best)| log.is_ahead_of(best)) { other } else { best }
+        let is_ahead = logs.is_some_and(|(log, best)| log.is_ahead_of(best));
+        if other.wins_against(best, is_ahead) { other } else { best }
     });
     Choice::Unclean(best.id)
 }
@@ -187,6 +178,6 @@ fn most_complete<'a, 'log>(
         let wins = log.supersedes(best_log) || (is_same && other.can_lead && !best.can_lead);
         let may_win =
             other.is_witness() || !best.is_witness() || log.high_watermark > best_log.end_offset;
-        if wins && may_win { other } else { best }
+        if other.wins_against(best, wins) && may_win { other } else { best }
     })
 }

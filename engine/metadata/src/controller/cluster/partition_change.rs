@@ -1,10 +1,10 @@
 //! Derives the record that changes a partition: it completes a reassignment, elects a leader, and keeps the eligible leader replicas.
 
 use millrace_base::inject_fault;
-use millrace_formats::types::{NodeId, TopicPartition, Uuid};
+use millrace_formats::types::{LeaderEpoch, NodeId, Offset, TopicPartition, Uuid};
 
 use super::ClusterState;
-use super::log_comparison::{self, Candidate, Choice, Cut};
+use super::log_comparison::{self, Candidate, Choice};
 use super::reported_logs::ReplicaLog;
 use super::topic_rules::TopicRules;
 use crate::MetadataImage;
@@ -252,7 +252,7 @@ impl Target<'_> {
             return Choice::Clean(leader);
         }
         let at = TopicPartition { topic_id: self.rules.topic_id, partition: self.current.index };
-        let last_leader = self.last_leader();
+        let (last_leader, last_cut) = (self.last_leader(), self.last_cut());
         let candidate = |&id: &NodeId| {
             let is_rolled_back = self.is_leader_rolled_back && last_leader == Some(id);
             let broker = self.image.cluster.broker(id).filter(|_| self.leaving != Some(id));
@@ -268,20 +268,17 @@ impl Target<'_> {
                 is_rolled_back,
                 has_just_left: self.cluster.departures.is_recent(at, id),
                 is_new: self.adding.contains(&id),
+                last_cut,
             }
         };
-        let mut replicas: Vec<_> = self.replicas.iter().map(candidate).collect();
-        let cut = self.last_cut(&replicas);
-        if let Some(cut) = &cut {
-            replicas.iter_mut().for_each(|replica| cut.apply(replica));
-        }
+        let replicas: Vec<_> = self.replicas.iter().map(candidate).collect();
         log_comparison::choose(&replicas, last_leader, self.election == Election::Unclean)
     }
 
-    fn last_cut(&self, replicas: &[Candidate<'_>]) -> Option<Cut> {
+    fn last_cut(&self) -> Option<(LeaderEpoch, Offset)> {
         let topic = self.image.topics.by_id(self.rules.topic_id)?;
         let link = MirroredTopic::named(&self.image.configs, &topic.name)?;
-        link.last_cut(self.current.index).map(|cut| Cut::new(cut, replicas))
+        link.last_cut(self.current.index)
     }
 
     fn clean_leader(&self) -> Option<NodeId> {

@@ -79,13 +79,13 @@ impl Cluster {
         (cluster, first)
     }
 
-    /// A reversed mirror has cut the log at `offset` in the returned epoch, while broker 1 was down. Then broker 2 was killed.
-    fn after_missed_cut(offset: Offset) -> (Self, LeaderEpoch) {
+    /// A reversed mirror has cut the log at `offset` in the returned epoch, while only broker 2 was running. Then broker 2 was killed.
+    fn after_missed_cut(replicas: &[NodeId], offset: Offset) -> (Self, LeaderEpoch) {
         let mut cluster = Self::new(WITH_ELR, 0);
         cluster.host.call(Box::new(ChangeMirror::new(ChangeMirror::CREATE, "m"))).unwrap();
-        (1..=2).for_each(|id| cluster.start(id, false));
-        cluster.create(&[1, 2]);
-        cluster.kill(1);
+        replicas.iter().for_each(|&id| cluster.start(id, false));
+        cluster.create(replicas);
+        replicas.iter().filter(|&&id| id != 2).for_each(|&id| cluster.kill(id));
         for action in [ChangeMirror::START, ChangeMirror::REPORT_CUT] {
             let (id, leader_epoch) = (cluster.at(0).topic_id, cluster.partition().leader_epoch);
             let partitions = vec![ChangedPartition { leader_epoch, offset, ..Default::default() }];
@@ -184,19 +184,22 @@ fn repaired_replica_replaces_an_intact_one_only_if_that_lacks_committed_records(
 
 #[test]
 fn records_that_a_mirror_has_quarantined_win_no_election() {
-    for (cut, of_other, of_leader, leader) in [
-        (17, &[(0, 21)][..], &[(0, 17)][..], 2),
-        (17, &[(1, 21)], &[(0, 17)], 2),
-        (0, &[(0, 21)], &[], 2),
+    for (cut, of_other, of_leader, leaders) in [
+        (17, &[(0, 21)][..], &[(0, 17)][..], [2, 2]),
+        // Unless the last leader is a witness, its records may be others, or its disk wiped.
+        (17, &[(1, 21)], &[(0, 17)], [2, 1]),
+        (0, &[(0, 21)], &[], [2, 1]),
         // The disk of the last leader lacks records from before the cut, or after it.
-        (17, &[(0, 21)], &[(0, 16)], 1),
-        (17, &[(2, 21)], &[(0, 17)], 1),
+        (17, &[(0, 21)], &[(0, 16)], [1, 1]),
+        (17, &[(2, 21)], &[(0, 17)], [1, 1]),
         // An unclean election has shortened the log since the cut, and producers have continued it.
-        (17, &[(0, 21)], &[(0, 10), (2, 12)], 2),
-        (17, &[(0, 21)], &[(2, 17)], 2),
+        (17, &[(0, 21)], &[(0, 10), (2, 12)], [2, 2]),
+        (17, &[(0, 21)], &[(2, 17)], [2, 2]),
+        // The other replica has diverged before the cut, and the disk of the last leader is a snapshot.
+        (17, &[(0, 21)], &[(1, 7)], [2, 2]),
     ] {
-        for has_flushed in [true, false] {
-            let (mut cluster, epoch) = Cluster::after_missed_cut(cut);
+        for (has_flushed, leader) in [true, false].into_iter().zip(leaders) {
+            let (mut cluster, epoch) = Cluster::after_missed_cut(&[1, 2], cut);
             assert_eq!(epoch, 2);
             cluster.restart(1, true);
             let committed_epoch = of_other[0].0;
@@ -212,8 +215,33 @@ fn records_that_a_mirror_has_quarantined_win_no_election() {
 }
 
 #[test]
+fn cut_decides_an_unclean_election_only_for_a_log_that_is_known_to_be_complete() {
+    for (cut, winner, loser) in [
+        (17, &[(0, 17)][..], &[(0, 21)][..]),
+        (17, &[(2, 12)], &[(0, 21)]),
+        (17, &[(0, 21)], &[(0, 16)]),
+        // A deposed leader has unreplicated records beyond the cut, or exactly up to it.
+        (17, &[(1, 7)], &[(0, 21)]),
+        (17, &[(1, 18)], &[(0, 21)]),
+        (17, &[(1, 21)], &[(0, 17)]),
+        // A mirror has copied a compacted log again, and the other replica is new.
+        (0, &[(0, 21)], &[]),
+    ] {
+        for (leader, logs) in [(1, [winner, loser]), (3, [loser, winner])] {
+            let (mut cluster, _) = Cluster::after_missed_cut(&[1, 2, 3], cut);
+            for (id, epoch_ends) in [1, 3].into_iter().zip(logs) {
+                cluster.restart(id, false);
+                cluster.report(id, Some(log(epoch_ends)));
+            }
+            assert_eq!(cluster.elect_uncleanly(), "ok");
+            assert_eq!(cluster.leader(), leader, "{logs:?}");
+        }
+    }
+}
+
+#[test]
 fn witness_keeps_quarantined_records_that_have_returned() {
-    let (mut cluster, _) = Cluster::after_missed_cut(17);
+    let (mut cluster, _) = Cluster::after_missed_cut(&[1, 2], 17);
     cluster.return_with(1, &[(0, 17)]);
     cluster.return_with(2, &[(0, 21)]);
     assert_eq!(cluster.leader(), 2);

@@ -1,6 +1,7 @@
 """The broker under test: millrace, or Apache Kafka 4.3.1 to validate the suite itself."""
 
 import os
+import re
 import signal
 import subprocess
 import time
@@ -78,11 +79,15 @@ class Broker:
         try:
             if self.name == "millrace" and self.log.is_file():
                 self.wait_for_announcement()
-            kafka_node.wait_for_port(self.port, self.process, self.start_seconds, self.host)
+            for port in self.awaited_ports():
+                kafka_node.wait_for_port(port, self.process, self.start_seconds, self.host)
         except RuntimeError as error:
             self.kill()
             raise Failed(f"{error}; end of its log:\n{self.log_tail()}") from None
         return self
+
+    def awaited_ports(self) -> list[int]:
+        return [self.port]
 
     def wait_for_announcement(self):
         """Waits until all shards listen. A connection does not prove that: even a killed process accepts them for a moment."""
@@ -186,6 +191,10 @@ class Kafka(Broker):
     def command(self):
         file = kafka_node.prepare(self.data, self.port, self.controller_port, self.overrides, self.jars)
         return kafka_node.command(file, heap="512m", jars=self.jars)
+
+    def awaited_ports(self) -> list[int]:
+        """Kafka opens its listeners one after the other."""
+        return [self.port, *map(int, re.findall(rf"://{re.escape(self.host)}:(\d+)", self.overrides.get("listeners", "")))]
 
 
 TARGETS = {"millrace": Millrace, "kafka": Kafka}

@@ -8,7 +8,6 @@ from check import FRESH, Context, check, expect
 from client import run, tools
 from cluster import storage_tool
 from differential.schemas import Message
-from kafka_node import wait_for_port
 
 from target import Kafka
 
@@ -129,8 +128,6 @@ def life_of_tokens(context: Context) -> None:
     broker, ports = sasl_broker(context, ["SECURE"], TOKEN_SETTINGS)
     port = ports["SECURE"]
     with broker:
-        # Kafka opens its listeners one after the other.
-        wait_for_port(port, broker.process)
         token = expect_token_rules(port)
         expect_same_commands(context.work, port)
         alice = log_in(port, "alice")
@@ -141,7 +138,6 @@ def life_of_tokens(context: Context) -> None:
         broker.kill()
         broker.overrides["delegation.token.expiry.check.interval.ms"] = 100
         broker.start()
-        wait_for_port(port, broker.process)
         expect_login(port, token, "alice")
         alice = log_in(port, "alice")
         expire(alice, token, 500)

@@ -41,16 +41,21 @@ impl<'a> Candidate<'a> {
             && self.known_log().is_some_and(|log| !log.has_lost_tail)
     }
 
+    /// Whether it is a witness by the metadata. One that has just left may have missed the last steps of the leader.
+    fn is_complete(&self) -> bool {
+        self.is_unverified && self.is_witness()
+    }
+
     const fn is_pending(&self) -> bool {
         matches!(self.log, ReplicaLog::Pending)
     }
 
-    /// Whether it still has quarantined records. A witness was in sync, so an unclean election has brought its records back.
+    /// Whether its log still ends after quarantined records. If it is complete all the same, an unclean election has brought them back.
     fn has_missed_cut(&self) -> bool {
         let has_missed = |(log, (epoch, offset)): (&LogSummary, (LeaderEpoch, Offset))| {
-            log.end_offset > offset && log.last_epoch().is_some_and(|last| last < epoch)
+            log.end_offset > offset && log.last_epoch().is_none_or(|last| last < epoch)
         };
-        !self.is_witness() && self.known_log().zip(self.last_cut).is_some_and(has_missed)
+        !self.is_complete() && self.known_log().zip(self.last_cut).is_some_and(has_missed)
     }
 
     /// Whether `other` has missed the cut, while this log has records from after the cut, or all of those before it.
@@ -106,8 +111,8 @@ pub(super) fn choose(
 fn by_majority(replicas: &[Candidate<'_>]) -> Choice {
     let old = || replicas.iter().filter(|it| !it.is_new);
     let has_majority = 2 * old().filter(|it| it.is_witness()).count() > old().count();
-    let is_complete = |it: &&Candidate<'_>| it.is_unverified && it.is_witness();
-    let Some(complete) = replicas.iter().find(is_complete).filter(|_| has_majority) else {
+    let Some(complete) = replicas.iter().find(|it| it.is_complete()).filter(|_| has_majority)
+    else {
         return Choice::NoLeader;
     };
     if replicas.iter().any(|it| it.can_lead && it.is_pending()) {
@@ -178,6 +183,11 @@ fn most_complete<'a, 'log>(
         let wins = log.supersedes(best_log) || (is_same && other.can_lead && !best.can_lead);
         let may_win =
             other.is_witness() || !best.is_witness() || log.high_watermark > best_log.end_offset;
-        if other.wins_against(best, wins) && may_win { other } else { best }
+        // A log whose records have expired has no epoch, so nothing shows whether it has diverged. It has no records to save either.
+        let is_doubtful = log.last_epoch().is_none()
+            && best_log.last_epoch().is_some()
+            && !other.is_witness()
+            && !first.is_rolled_back;
+        if other.wins_against(best, wins) && may_win && !is_doubtful { other } else { best }
     })
 }

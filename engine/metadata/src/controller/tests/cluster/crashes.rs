@@ -13,12 +13,15 @@ use crate::image_builder::ImageBuilder;
 use crate::log_summary::{LogReport, LogSummary};
 use crate::record;
 
+/// Stands for the epoch of a log whose records have all expired.
+const EXPIRED: LeaderEpoch = -1;
+
 /// A log with these ends of epochs, of which nothing is known to be committed.
 fn log(epoch_ends: &[(LeaderEpoch, Offset)]) -> LogSummary {
     let end_offset = epoch_ends.last().map_or(0, |(_, end)| *end);
     LogSummary {
         end_offset,
-        epoch_ends: epoch_ends.to_vec(),
+        epoch_ends: epoch_ends.iter().copied().filter(|(epoch, _)| *epoch != EXPIRED).collect(),
         high_watermark: 0,
         committed_epoch: -1,
         has_lost_tail: false,
@@ -79,8 +82,8 @@ impl Cluster {
         (cluster, first)
     }
 
-    /// A reversed mirror has cut the log at `offset` in the returned epoch, while only broker 2 was running. Then broker 2 was killed.
-    fn after_missed_cut(replicas: &[NodeId], offset: Offset) -> (Self, LeaderEpoch) {
+    /// A reversed mirror has cut the log at `offset` in the returned epoch, while only broker 2 was running.
+    fn with_missed_cut(replicas: &[NodeId], offset: Offset) -> (Self, LeaderEpoch) {
         let mut cluster = Self::new(WITH_ELR, 0);
         cluster.host.call(Box::new(ChangeMirror::new(ChangeMirror::CREATE, "m"))).unwrap();
         replicas.iter().for_each(|&id| cluster.start(id, false));
@@ -96,8 +99,14 @@ impl Cluster {
                 .call(Box::new(ChangeMirror { topics, ..ChangeMirror::new(action, "m") }))
                 .unwrap();
         }
-        cluster.run(100, &[2]);
         let epoch = cluster.partition().leader_epoch;
+        (cluster, epoch)
+    }
+
+    /// Broker 2 has run for a while after that cut, and was then killed.
+    fn after_missed_cut(replicas: &[NodeId], offset: Offset) -> (Self, LeaderEpoch) {
+        let (mut cluster, epoch) = Self::with_missed_cut(replicas, offset);
+        cluster.run(100, &[2]);
         cluster.kill(2);
         (cluster, epoch)
     }
@@ -224,6 +233,8 @@ fn cut_decides_an_unclean_election_only_for_a_log_that_is_known_to_be_complete()
         (17, &[(1, 7)], &[(0, 21)]),
         (17, &[(1, 18)], &[(0, 21)]),
         (17, &[(1, 21)], &[(0, 17)]),
+        // All records of the stale replica have expired.
+        (4, &[(2, 6)], &[(EXPIRED, 10)]),
         // A mirror has copied a compacted log again, and the other replica is new.
         (0, &[(0, 21)], &[]),
     ] {
@@ -237,6 +248,46 @@ fn cut_decides_an_unclean_election_only_for_a_log_that_is_known_to_be_complete()
             assert_eq!(cluster.leader(), leader, "{logs:?}");
         }
     }
+}
+
+#[test]
+fn replica_that_has_left_just_before_a_cut_has_missed_it() {
+    let (mut cluster, _) = Cluster::with_missed_cut(&[1, 2], 17);
+    cluster.kill(2);
+    cluster.return_with(1, &[(0, 21)]);
+    cluster.return_with(2, &[(0, 17)]);
+    assert_eq!(cluster.leader(), 2);
+}
+
+#[test]
+fn expired_log_replaces_records_only_if_it_was_in_sync_or_they_are_from_a_snapshot() {
+    let expired = || Some(LogSummary { high_watermark: 10, ..log(&[(EXPIRED, 10)]) });
+    // An unclean election has shortened the log while broker 1 was down.
+    for has_flushed in [true, false] {
+        let mut cluster = Cluster::new(WITH_ELR, 2);
+        cluster.create(&[1, 2]);
+        cluster.kill(1);
+        cluster.run(100, &[2]);
+        cluster.kill(2);
+        cluster.restart(1, true);
+        cluster.report(1, expired());
+        cluster.restart(2, has_flushed);
+        cluster.report(2, Some(log(&[(1, 6)])));
+        assert_eq!(cluster.leader(), 2);
+    }
+
+    let mut cluster = Cluster::after_power_failure(WITH_ELR);
+    cluster.return_with(1, &[(0, 6)]);
+    cluster.restart(2, true);
+    cluster.report(2, expired());
+    assert_eq!(cluster.leader(), 2, "a witness");
+
+    let (mut cluster, first) = Cluster::after_second_run(WITH_ELR, &[2, 3], true);
+    cluster.restart(2, false);
+    cluster.report(2, expired());
+    cluster.restart_from(3, first);
+    cluster.report(3, Some(log(&[(0, 6)])));
+    assert_eq!(cluster.leader(), 2, "a known snapshot");
 }
 
 #[test]

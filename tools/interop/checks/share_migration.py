@@ -99,8 +99,8 @@ class Migration:
 @check("share groups: leaders and coordinators are of either kind, and a cluster moves to millrace and back with records in flight",
        needs=NEEDS, stage=FRESH, seconds=1500, quick=False, long=True)
 def migration(context: Context) -> None:
-    """Kafka 4.3.1 can itself lose a confirmed acknowledgement when its coordinator moves: a retried write lowers the start offset.
-    So after such a failure, look in `__share_group_state` for who has written that record."""
+    """Kafka 4.3.1 can itself lose a confirmed acknowledgement when its coordinator moves: a late write lowers the start offset.
+    If this check fails that way, dump `__share_group_state` to see which broker lowered it."""
     with Cluster(context.work, "kafka", controllers=1, overrides=SETTINGS) as context.broker:
         steps, ours = Migration(context), context.target.name
         steps.place(1, 2)

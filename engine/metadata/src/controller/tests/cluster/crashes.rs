@@ -13,7 +13,7 @@ use crate::image_builder::ImageBuilder;
 use crate::log_summary::{LogReport, LogSummary};
 use crate::record;
 
-/// Stands for the epoch of a log whose records have all expired.
+/// Use this as the epoch if all records of the log have expired.
 const EXPIRED: LeaderEpoch = -1;
 
 /// A log with these ends of epochs, of which nothing is known to be committed.

@@ -53,19 +53,31 @@ impl<'a> Candidate<'a> {
     /// Whether its log still ends after quarantined records. If it is complete all the same, an unclean election has brought them back.
     fn has_missed_cut(&self) -> bool {
         let has_missed = |(log, (epoch, offset)): (&LogSummary, (LeaderEpoch, Offset))| {
-            log.end_offset > offset && log.last_epoch().is_none_or(|last| last < epoch)
+            log.end_offset > offset && log.last_epoch().is_some_and(|last| last < epoch)
         };
         !self.is_complete() && self.known_log().zip(self.last_cut).is_some_and(has_missed)
+    }
+
+    fn has_records_after_cut(&self) -> bool {
+        let last_epoch = self.known_log().and_then(LogSummary::last_epoch);
+        last_epoch.zip(self.last_cut).is_some_and(|(last, (epoch, _))| last >= epoch)
+    }
+
+    /// Whether its records have all expired, so that nothing shows if it has missed the cut, after which `other` has records.
+    fn may_lack_records_of(&self, other: &Self) -> bool {
+        let has_expired = self.known_log().is_some_and(|log| log.last_epoch().is_none());
+        has_expired && !self.is_complete() && other.has_records_after_cut()
     }
 
     /// Whether `other` has missed the cut, while this log has records from after the cut, or all of those before it.
     fn outranks_by_cut(&self, other: &Self) -> bool {
         let logs = self.known_log().zip(other.known_log());
-        let Some(((log, stale), (epoch, offset))) = logs.zip(self.last_cut) else { return false };
-        let is_newer = log.last_epoch().is_some_and(|last| last >= epoch);
+        let Some(((log, stale), (_, offset))) = logs.zip(self.last_cut) else { return false };
         // The length alone proves nothing: a deposed leader has other records, and a new replica reaches a cut at 0.
         let reaches_cut = log.end_offset >= offset && (self.is_witness() || stale.continues(log));
-        other.has_missed_cut() && !self.has_missed_cut() && (is_newer || reaches_cut)
+        other.has_missed_cut()
+            && !self.has_missed_cut()
+            && (self.has_records_after_cut() || reaches_cut)
     }
 
     /// Corrects `by_logs`, which says whether this replica would win against `other` if no records were quarantined.
@@ -158,7 +170,8 @@ fn most_recent(replicas: &[Candidate<'_>]) -> Choice {
     let best = running.iter().fold(first, |best, other| {
         let logs = other.known_log().zip(best.known_log());
         let is_ahead = logs.is_some_and(|(log, best)| log.is_ahead_of(best));
-        if other.wins_against(best, is_ahead) { other } else { best }
+        let wins = other.wins_against(best, is_ahead) && !other.may_lack_records_of(best);
+        if wins || best.may_lack_records_of(other) { other } else { best }
     });
     Choice::Unclean(best.id)
 }

@@ -291,6 +291,16 @@ fn expired_log_replaces_records_only_if_it_was_in_sync_or_they_are_from_a_snapsh
 }
 
 #[test]
+fn last_leader_whose_records_have_expired_has_not_missed_a_cut() {
+    let (mut cluster, epoch) = Cluster::after_missed_cut(&[1, 2], 0);
+    cluster.restart(1, false);
+    cluster.report(1, Some(log(&[(epoch, 50)])));
+    cluster.restart(2, false);
+    cluster.report(2, Some(log(&[(EXPIRED, 100)])));
+    assert_eq!(cluster.leader(), 2);
+}
+
+#[test]
 fn witness_keeps_quarantined_records_that_have_returned() {
     let (mut cluster, _) = Cluster::after_missed_cut(&[1, 2], 17);
     cluster.return_with(1, &[(0, 17)]);

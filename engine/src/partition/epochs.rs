@@ -119,6 +119,13 @@ impl LeaderEpochs {
         self.starts.len() != before
     }
 
+    /// Removes epochs without records from the end of a follower's log, because the next leader does not know them. A log whose records
+    /// have all expired keeps its last epoch: without one, no leader finds out that it has diverged.
+    pub fn remove_unused(&mut self, log_start: Offset, log_end: Offset) {
+        let has_expired = log_start == log_end && log_end > 0;
+        self.truncate_end(log_end.saturating_add(has_expired.into()));
+    }
+
     /// Removes epochs that end before `start_offset`. The first remaining one starts there. Returns whether
     /// anything has changed.
     pub fn truncate_start(&mut self, start_offset: Offset) -> bool {

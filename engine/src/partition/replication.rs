@@ -109,8 +109,17 @@ impl<W> Partition<W> {
         self.role = Role::Follower;
         self.leader_high_watermark = self.offsets.high_watermark();
         self.leader_log_start = 0;
-        // The next leader does not know an epoch without records.
-        self.epochs.truncate_end(self.offsets.log_end());
+        self.epochs.remove_unused(self.offsets.log_start(), self.offsets.log_end());
+    }
+
+    /// Gives a log without any epoch that of its leader, if the leader has no records either. [`LeaderEpochs::remove_unused`] says why.
+    ///
+    /// [`LeaderEpochs::remove_unused`]: super::epochs::LeaderEpochs::remove_unused
+    pub(crate) fn adopt_epoch_if_empty(&mut self, leader_start: Offset, high_watermark: Offset) {
+        let end = self.offsets.log_end();
+        if self.epochs.latest().is_none() && end > 0 && [leader_start, high_watermark] == [end; 2] {
+            self.epochs.assign(self.leader_epoch, end);
+        }
     }
 
     /// Appends batches that were fetched from the leader. A partial batch at the end is ignored, and so is what follows a batch

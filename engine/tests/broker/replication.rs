@@ -1,6 +1,7 @@
 //! A leader and a follower on machines of their own, which crash at any time and take turns at leading. In the end both have the same
 //! log, byte by byte.
 
+mod expired;
 mod quarantine;
 mod repair;
 mod tiered;

@@ -120,3 +120,29 @@ def on_millrace(context: Context) -> None:
 @check("commands: leader-election against Apache Kafka", long=True, **OPTIONS)
 def on_kafka(context: Context) -> None:
     elections(context, "kafka")
+
+
+@check("commands: after an unclean leader-election, a replica whose records had all expired gets the new ones", long=True, **OPTIONS)
+def expired_replica(context: Context) -> None:
+    settings = {**SHORT_SESSIONS, "auto.leader.rebalance.enable": "false"}
+    with Cluster(context.work, brokers=2, controllers=1, controller_kind="millrace", overrides=settings) as context.broker:
+        first, second = context.broker.brokers.values()
+        confluent.until(lambda: len(ask(context, "broker-api-versions")["brokers"]) == 2, "brokers are missing", 120)
+        command(context, "topics", "--create", "--topic", TOPIC, "--replica-assignment", "1:2", "--config", "min.insync.replicas=1")
+        write(context, "both\n")
+        second.stop()
+        wait_for(context, isr=[1])
+        write(context, "only first\n" * 3)
+        (context.work / "all.json").write_text(json.dumps({"version": 1, "partitions": [{**ONE, "offset": -1}]}))
+        command(context, "delete-records", "--offset-json-file", context.work / "all.json")
+        first.stop()
+        second.start()
+        wait_for(context, leader=None)
+        command(context, "leader-election", "--election-type", "unclean", "--topic", TOPIC, "--partition", 0)
+        write(context, "new\n" * 5)
+        first.start()
+        wait_for(context, isr=[1, 2])
+        second.stop()
+        wait_for(context, leader=1)
+        found = confluent.read_partitions(context, TOPIC, 1)[0]
+        expect_equal(found, [(offset, b"new") for offset in range(1, 6)])

@@ -20,6 +20,7 @@ use crate::partition::append::Clock;
 use crate::partition::{Partition, RecoveredLog};
 use crate::shard::call::{ApplyMetadata, ReplyTo};
 use crate::shard::event::{Effect, Job, Open, StorageError};
+use crate::shard::replication::write_epochs;
 use crate::shard::tiering::{TieredLogs, records_uploads};
 use crate::shard::{PartitionState, Shard};
 
@@ -316,8 +317,7 @@ impl Shard {
                 }
                 if opened.epochs.latest() != epochs {
                     // It became the leader while it was being opened.
-                    let (dir, text) = (Arc::clone(&opened.dir), opened.epochs.to_text().into());
-                    effects.push(Effect::Run(Job::WriteEpochs { dir, text }));
+                    effects.push(write_epochs(&opened));
                 }
                 // Clients are about to return, so do not release the reserved space at once.
                 opened.last_append = now.monotonic;

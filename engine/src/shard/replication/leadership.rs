@@ -7,11 +7,12 @@ use millrace_metadata::delta::{MetadataDelta, PartitionOfTopic};
 use millrace_metadata::support::topic_refusal;
 use millrace_metadata::topics::{NO_LEADER, PartitionImage};
 
+use super::write_epochs;
 use crate::partition::AppendError;
 use crate::partition::append::Clock;
 use crate::partition::role::{Leadership, RoleChange};
 use crate::shard::Shard;
-use crate::shard::event::{Effect, Job};
+use crate::shard::event::Effect;
 
 impl Shard {
     /// The replicas of a partition, as the state of a partition needs them. A refused topic has no leader for this broker, so its
@@ -69,9 +70,7 @@ impl Shard {
         let earlier = partition.offsets.high_watermark();
         let change = partition.apply_leadership(node_id, now.monotonic, &leadership);
         if partition.epochs.latest() != epochs_before {
-            let dir = Arc::clone(&partition.dir);
-            let text = partition.epochs.to_text().into();
-            effects.push(Effect::Run(Job::WriteEpochs { dir, text }));
+            effects.push(write_epochs(partition));
         }
         if partition.followers().is_some() {
             self.watch_followers(now.monotonic);

@@ -185,6 +185,12 @@ impl Replication {
     }
 }
 
+/// Stores the leader epochs of a partition, after they have changed.
+pub(super) fn write_epochs(partition: &Partition<PendingAppend>) -> Effect {
+    let (dir, text) = (Arc::clone(&partition.dir), partition.epochs.to_text().into());
+    Effect::Run(Job::WriteEpochs { dir, text })
+}
+
 /// How to reopen a log so that it can take the next batch.
 fn preparation(partition: &Partition<PendingAppend>, obstacle: LogObstacle) -> Truncation {
     let (end_offset, is_restart) = match obstacle {
@@ -308,7 +314,9 @@ impl Shard {
         let Some(truncation) = truncation.filter(|cut| {
             cut.is_restart || cut.end_offset < log_end || partition.unrecoverable_tail.is_some()
         }) else {
-            partition.epochs.truncate_end(log_end);
+            if partition.epochs.truncate_end(log_end) {
+                effects.push(write_epochs(partition));
+            }
             return Some(self.replica_position(id));
         };
         tracing::info!(topic = %partition.topic, partition = id.partition, log_end,
@@ -342,9 +350,11 @@ impl Shard {
         let result =
             self.memory.track(partition, |log| log.append_fetched(&self.pool, now, records));
         self.commits.note_appends(partition);
+        if records.is_empty() {
+            partition.adopt_epoch_if_empty(log_start_offset, high_watermark);
+        }
         if partition.epochs.latest() != epoch_before {
-            let (dir, text) = (Arc::clone(&partition.dir), partition.epochs.to_text().into());
-            effects.push(Effect::Run(Job::WriteEpochs { dir, text }));
+            effects.push(write_epochs(partition));
         }
         let end = partition.offsets.log_end();
         match result {

@@ -244,7 +244,11 @@ async fn recover(
     }
     let first = sealed.first().map_or(active.base_offset, |segment| segment.base_offset);
     let log_start_offset = log_start_offset.unwrap_or(0).max(first.min(remote_start)).min(end);
-    state.epochs.truncate_end(end);
+    if open.is_leader || is_strict {
+        state.epochs.truncate_end(end);
+    } else {
+        state.epochs.remove_unused(log_start_offset, end);
+    }
     state.epochs.truncate_start(log_start_offset);
     if open.is_leader && state.epochs.latest().is_none_or(|known| known.epoch < open.leader_epoch) {
         state.epochs.assign(open.leader_epoch, end);

@@ -26,7 +26,7 @@ def expose(kubelet: Kubelet, namespace: str) -> list[tuple[str, int]]:
             addresses = [(host, port["port"])]
         target = target_of(kubelet, service)
         for address in addresses:
-            relay.start(address, target)
+            relay.Relay(address, target)
         exposed.append(addresses[-1])
     return exposed
 

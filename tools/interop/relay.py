@@ -4,25 +4,48 @@ import contextlib
 import socket
 import threading
 import time
+import weakref
+from collections.abc import Iterator
 
 Address = tuple[str, int]
 
 
-def start(address: Address, target: Address, delay_seconds: float = 0) -> None:
+class Relay:
     """Listens until this process ends. The delay applies in each direction."""
-    threading.Thread(target=forward, args=(socket.create_server(address), target, delay_seconds), daemon=True).start()
 
+    def __init__(self, address: Address, target: Address, delay_seconds: float = 0) -> None:
+        self.clients: weakref.WeakSet[socket.socket] = weakref.WeakSet()
+        self.lock, self.is_cut = threading.Lock(), False
+        threading.Thread(target=self.forward, args=(socket.create_server(address), target, delay_seconds), daemon=True).start()
 
-def forward(listener: socket.socket, target: Address, delay_seconds: float) -> None:
-    while True:
-        client, _ = listener.accept()
+    def forward(self, listener: socket.socket, target: Address, delay_seconds: float) -> None:
+        while True:
+            client, _ = listener.accept()
+            with self.lock:
+                if self.is_cut:
+                    client.close()
+                    continue
+                self.clients.add(client)
+            try:
+                server = socket.create_connection(target)
+            except OSError:
+                client.close()
+                continue
+            for ends in ((client, server), (server, client)):
+                threading.Thread(target=copy, args=(*ends, delay_seconds), daemon=True).start()
+
+    @contextlib.contextmanager
+    def cut(self) -> Iterator[None]:
+        """Disconnects all clients, and lets none through meanwhile."""
+        with self.lock:
+            self.is_cut = True
+            for client in self.clients:
+                with contextlib.suppress(OSError):
+                    client.shutdown(socket.SHUT_RDWR)
         try:
-            server = socket.create_connection(target)
-        except OSError:
-            client.close()
-            continue
-        for ends in ((client, server), (server, client)):
-            threading.Thread(target=copy, args=(*ends, delay_seconds), daemon=True).start()
+            yield
+        finally:
+            self.is_cut = False
 
 
 def copy(source: socket.socket, sink: socket.socket, delay_seconds: float) -> None:

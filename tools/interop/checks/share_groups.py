@@ -103,7 +103,7 @@ def kill_repeatedly(context: Context, groups: list[ShareGroup], count: int) -> l
 def work_across_kills(context: Context, clients: tuple[str, ...], kills: int) -> None:
     port, is_ours = kafka_node.free_port(), context.target.name == "millrace"
     broker = context.fresh({**SETTINGS, "advertised.listeners": f"PLAINTEXT://127.0.0.1:{port}"})
-    relay.start((broker.host, port), (broker.host, broker.port), NETWORK_DELAY_SECONDS)
+    relay.Relay((broker.host, port), (broker.host, broker.port), NETWORK_DELAY_SECONDS)
     with broker as context.broker:
         fill_compacted(context)
         confluent.create(context, TRANSACTIONS, PARTITIONS)

@@ -1,12 +1,15 @@
 """Open transactions: what `kafka-transactions` does with them, and how they move between Apache Kafka and millrace."""
 
+import contextlib
 import struct
 import time
 
+import kafka_node
 from check import FRESH, check, expect
 from cluster import Cluster
+from relay import Relay
 
-from target import Kafka
+from target import Broker, Kafka
 
 from . import confluent, wire
 from .applications import WAIT_SECONDS, Group, JavaMember, Numbers, RdkafkaMember, StreamsCounter, streams_protocol
@@ -81,13 +84,24 @@ def command(context):
             expect(False, "the terminated transaction was committed")
 
 
+def share_address(millrace: Broker, kafka: Kafka) -> Relay:
+    """Clients reach both brokers through the returned relay."""
+    host, listening = kafka.host, kafka_node.free_port()
+    kafka.port = millrace.port
+    millrace.overrides["listeners"] = f"PLAINTEXT://{host}:{listening}"
+    kafka.overrides["listeners"] = f"PLAINTEXT://{host}:{listening},CONTROLLER://{host}:{kafka.controller_port}"
+    for broker in (millrace, kafka):
+        broker.overrides["advertised.listeners"] = f"PLAINTEXT://{broker.bootstrap}"
+    return Relay((host, kafka.port), (host, listening))
+
+
 def exchange_directory(context, order):
     """Each broker ends the transactions that the previous one has begun, and continues its group."""
     from confluent_kafka import TopicPartition
     settings = {**SETTINGS, **FAST_HEARTBEATS, "group.consumer.session.timeout.ms": 600_000,
                 "group.consumer.max.session.timeout.ms": 600_000}
     brokers = {"millrace": context.fresh(settings), "kafka": Kafka(context.work, "data", settings)}
-    brokers["kafka"].port = brokers["millrace"].port
+    link = share_address(brokers["millrace"], brokers["kafka"])
     if order[0] == "millrace":
         # The metadata log of a directory that millrace has created names no voters.
         brokers["kafka"].overrides["controller.quorum.voters"] = f"1@127.0.0.1:{brokers['kafka'].controller_port}"
@@ -118,7 +132,9 @@ def exchange_directory(context, order):
             reader.close()
             if number == len(order) - 1:
                 group.finish()
-            context.broker.stop()
+            # Shortly before it exits, Kafka can return metadata without brokers. librdkafka then never connects again (its issue 5301).
+            with link.cut() if name == "kafka" else contextlib.nullcontext():
+                context.broker.stop()
         tools(context, "verify", "--deep", context.broker.data, code=0)
 
 

@@ -117,7 +117,11 @@ impl<W> Partition<W> {
     /// [`LeaderEpochs::remove_unused`]: super::epochs::LeaderEpochs::remove_unused
     pub(crate) fn adopt_epoch_if_empty(&mut self, leader_start: Offset, high_watermark: Offset) {
         let end = self.offsets.log_end();
-        if self.epochs.latest().is_none() && end > 0 && [leader_start, high_watermark] == [end; 2] {
+        let has_expired = end > 0 && [leader_start, high_watermark] == [end; 2];
+        // Only once: after it has moved an empty log to another directory, Apache Kafka refuses even its current epoch.
+        if has_expired && self.epochs.latest().is_none() && self.adopted_epoch != self.leader_epoch
+        {
+            self.adopted_epoch = self.leader_epoch;
             self.epochs.assign(self.leader_epoch, end);
         }
     }

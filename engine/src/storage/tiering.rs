@@ -22,7 +22,8 @@ use crate::shard::tiering::{
     TieredLogError,
 };
 use crate::storage::open_files::log_path;
-use crate::storage::recovery::open_partition::{read_epochs, read_metadata, write_metadata};
+use crate::storage::recovery::epoch_file::read_epochs;
+use crate::storage::recovery::open_partition::{read_metadata, write_metadata};
 use crate::storage::scheduler::partition_dirs::PartitionDir;
 use crate::storage::write::seal::{replace_file, write_producer_snapshot};
 use crate::storage::write::shared_flush::Flushes;

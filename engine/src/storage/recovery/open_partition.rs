@@ -11,7 +11,6 @@ use crate::log::offset_gaps;
 use crate::log::partition_metadata::{LogChange, PARTITION_METADATA, PartitionMetadata};
 use crate::partition::RecoveredLog;
 use crate::partition::append::index_rules;
-use crate::partition::epochs::{self, LeaderEpochs};
 use crate::partition::segment_checkpoint::SegmentCheckpoint;
 use crate::partition::tier::Tier;
 use crate::shard::event::{Open, StorageError, Truncation};
@@ -21,6 +20,7 @@ use crate::storage::corruption_error;
 use crate::storage::limits::SMALL_FILE_BYTES_MAX;
 use crate::storage::none_if_missing;
 use crate::storage::read_error;
+use crate::storage::recovery::epoch_file::{read_epochs, trim_epochs, update_epochs};
 use crate::storage::recovery::generation::{StatedLog, begin_generation, log_start};
 use crate::storage::recovery::kafka_swap::complete_kafka_swap;
 use crate::storage::recovery::recover_log::RecoveryInput;
@@ -244,12 +244,7 @@ async fn recover(
     }
     let first = sealed.first().map_or(active.base_offset, |segment| segment.base_offset);
     let log_start_offset = log_start_offset.unwrap_or(0).max(first.min(remote_start)).min(end);
-    if open.is_leader || is_strict {
-        state.epochs.truncate_end(end);
-    } else {
-        state.epochs.remove_unused(log_start_offset, end);
-    }
-    state.epochs.truncate_start(log_start_offset);
+    trim_epochs(&mut state.epochs, log_start_offset..end, !open.is_leader && !is_strict);
     if open.is_leader && state.epochs.latest().is_none_or(|known| known.epoch < open.leader_epoch) {
         state.epochs.assign(open.leader_epoch, end);
     }
@@ -536,61 +531,4 @@ async fn remove_stale_snapshots(
         remove_file(storage, dir, &file.to_string()).await?;
     }
     Ok(())
-}
-
-/// Writes the epochs of a log that ends at `end`, unless they are stored.
-async fn update_epochs(
-    storage: &Storage,
-    dir: &PartitionDir,
-    stored: Option<LeaderEpochs>,
-    (current, end): (&LeaderEpochs, Offset),
-    deferred: Option<&Flushes>,
-) -> Result<(), StorageError> {
-    if stored.as_ref() == Some(current) {
-        return Ok(());
-    }
-    let is_optional = stored.is_some_and(|it| lacks_empty_epoch(it, current, end));
-    let written = write_epochs(storage, dir, current, deferred).await;
-    written.or_else(|failure| (failure.is_full && is_optional).then_some(()).ok_or(failure))
-}
-
-/// Whether `stored` only lacks an epoch that has no records yet. The log can then be read although the disk has no space for a new file,
-/// and the next recovery finds the epoch in its batches.
-fn lacks_empty_epoch(mut stored: LeaderEpochs, current: &LeaderEpochs, end: Offset) -> bool {
-    let Some((old, new)) = stored.latest().zip(current.latest()) else { return false };
-    stored.assign(new.epoch, end);
-    old.epoch < new.epoch && old.start_offset <= end && stored == *current
-}
-
-pub(super) async fn write_epochs(
-    storage: &Storage,
-    dir: &PartitionDir,
-    current: &LeaderEpochs,
-    deferred: Option<&Flushes>,
-) -> Result<(), StorageError> {
-    let (path, text) = (dir.path.join(epochs::FILE_NAME), Bytes::from(current.to_text()));
-    match deferred {
-        Some(flushes) => flushes.replace_file(storage, &path, text).await,
-        None => replace_file(storage, &path, text).await,
-    }
-}
-
-/// Reads the leader epochs. None if there is no file, or it cannot be parsed.
-pub(crate) async fn read_epochs(
-    storage: &Storage,
-    dir: &PartitionDir,
-) -> Result<Option<LeaderEpochs>, StorageError> {
-    let path = dir.path.join(epochs::FILE_NAME);
-    let read = none_if_missing(storage.env().read_file(&path, SMALL_FILE_BYTES_MAX).await);
-    let Some(content) = read.map_err(|error| read_error("read", &path, error))? else {
-        return Ok(None);
-    };
-    match LeaderEpochs::from_text(&String::from_utf8_lossy(&content)) {
-        Ok(epochs) => Ok(Some(epochs)),
-        Err(error) => {
-            tracing::warn!(path = %path.display(), %error,
-                "the file of leader epochs is malformed: rebuilding it from the log");
-            Ok(None)
-        }
-    }
 }

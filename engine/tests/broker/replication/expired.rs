@@ -66,3 +66,14 @@ fn expired_log_gets_all_records_of_the_next_leader() {
         }
     }
 }
+
+#[test]
+fn epoch_that_the_leader_refuses_is_not_adopted_again() {
+    let node = expired_follower(History::Added);
+    for expected in [7, -1, -1] {
+        let range = Fetched::OutOfRange { log_start_offset: END, log_end_offset: END };
+        node.replicate(7, range).unwrap();
+        let position = node.replicate(7, records(END, Bytes::new(), END)).unwrap();
+        assert_eq!(position.last_epoch, expected);
+    }
+}

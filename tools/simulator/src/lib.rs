@@ -29,6 +29,7 @@ mod command;
 mod committed_offsets;
 mod compaction;
 mod context;
+mod copied_files;
 mod crash_explorer;
 mod disk_check;
 mod expected_keys;

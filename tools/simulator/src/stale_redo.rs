@@ -3,14 +3,16 @@
 
 use std::path::Path;
 
+use millrace_engine::log::file_names::{FileKind, LogFileName};
 use millrace_engine::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
 use millrace_engine::storage::write::wal_file::parse_wal_file_name;
-use millrace_engine::wal::replay::parse_file;
+use millrace_engine::wal::replay::{RedoRecord, parse_file};
 use millrace_formats::record::batch::BatchHeader;
+use millrace_formats::types::Offset;
 use millrace_io::sim::{Sim, TreeCopy};
 
-use super::broker::LOG_DIRS;
 use super::context::SimContext;
+use super::copied_files::{bytes_of, partition_files};
 
 /// The disk before a start. It is empty unless unflushed records have been lost, because only that leaves holes.
 pub struct DiskBeforeStart(TreeCopy);
@@ -31,11 +33,11 @@ impl DiskBeforeStart {
         let is_wal = |path: &Path| {
             path.file_name().and_then(|it| parse_wal_file_name(it.to_str()?)).is_some()
         };
-        let files = self.0.into_iter().filter(|(path, _)| is_wal(path)).filter_map(|(_, file)| {
-            let (mut bytes, size) = file.map(|it| (it.written_bytes(), it.size()))?;
-            bytes.resize(usize::try_from(size).ok()?, 0);
-            parse_file(&bytes.into()).ok()
-        });
+        let files = self
+            .0
+            .into_iter()
+            .filter(|(path, _)| is_wal(path))
+            .filter_map(|(_, file)| parse_file(&bytes_of(&file?).into()).ok());
         let (redo, model) =
             (Vec::from_iter(files.flat_map(|file| file.redo)), context.model.borrow());
         for (key, end) in &model.verified_ends {
@@ -46,8 +48,7 @@ impl DiskBeforeStart {
             for (_, record) in redo.iter().filter(|(of, _)| Some(*of) == id) {
                 if let Ok(first) = BatchHeader::parse_stored(&record.bytes)
                     && first.base_offset >= *end
-                    && read_metadata(sim, &name)
-                        .is_some_and(|it| it.is_redo_valid(record.generation, record.segment))
+                    && can_be_replayed(sim, &name, *end, record)
                 {
                     let offset = first.base_offset;
                     return context.fail(format!(
@@ -59,10 +60,15 @@ impl DiskBeforeStart {
     }
 }
 
-fn read_metadata(sim: &Sim, partition: &str) -> Option<PartitionMetadata> {
-    LOG_DIRS.into_iter().find_map(|log_dir| {
-        let dir = Path::new(log_dir).join(partition);
-        let file = sim.copy_tree(&dir).remove(&dir.join(PARTITION_METADATA))??;
-        PartitionMetadata::from_text(&String::from_utf8_lossy(&file.written_bytes())).ok()
-    })
+/// Whether a later start could apply a record to the log that now ends at `end`.
+fn can_be_replayed(sim: &Sim, partition: &str, end: Offset, record: &RedoRecord) -> bool {
+    let files = partition_files(sim, partition);
+    let find = |wanted: &str| files.iter().find(|(name, _)| name == wanted).map(|(_, file)| file);
+    // A lost segment before the log's end is not created again in this generation, unless a record has its start.
+    let segment = LogFileName::live(record.segment, FileKind::Log).to_string();
+    let is_gone = record.segment < end && record.position > 0 && find(&segment).is_none();
+    let metadata = find(PARTITION_METADATA).and_then(|file| {
+        PartitionMetadata::from_text(&String::from_utf8_lossy(&bytes_of(file))).ok()
+    });
+    !is_gone && metadata.is_some_and(|it| it.is_redo_valid(record.generation, record.segment))
 }

@@ -9,6 +9,7 @@ use millrace_offline::wal_dir::detach;
 
 use super::Operator;
 use crate::batch::{NO_BATCH, RECORDS_AT, parse_batches};
+use crate::copied_files::bytes_of;
 use crate::mirror::Mirror;
 use crate::model::PartitionKey;
 
@@ -34,8 +35,7 @@ impl Operator<'_> {
         // The write-ahead log has described the last ones.
         let age = usize::try_from(rng.below(5).saturating_sub(2)).unwrap_or_default();
         let Some(segment) = segments.nth_back(age) else { return Ok(false) };
-        let mut intact = segment.written_bytes();
-        intact.resize(usize::try_from(segment.size()).map_err(io::Error::other)?, 0);
+        let intact = bytes_of(segment);
         let (batches, _) = parse_batches(&intact).map_err(io::Error::other)?;
         // An idempotent producer would not find its sequence number any more.
         let plain = batches.iter().filter(|it| it.id != NO_BATCH && !it.has_producer());

@@ -11,6 +11,7 @@ use super::super::machine::Machine;
 use super::super::tiering::situations::Situation;
 use super::ledger::Promise;
 use super::{Operator, PLAIN, SINGLE, TIERED};
+use crate::copied_files::bytes_of;
 
 /// In this time, a segment is filled, uploaded and deleted from the disks. Milliseconds.
 const UPLOAD_MS: u64 = 2_500;
@@ -57,8 +58,7 @@ impl Operator {
                 return Some(());
             }
             let file = files.get_mut(&path)?.as_mut()?;
-            let mut bytes = file.written_bytes();
-            bytes.resize(file.size() as usize, 0);
+            let mut bytes = bytes_of(file);
             bytes[2 * RECORDS_AT] ^= 1;
             *file = FileCopy::new(&bytes);
             Some(())

@@ -120,7 +120,7 @@ impl LeaderEpochs {
     }
 
     /// Removes epochs without records from the end of a follower's log, because the next leader does not know them. A log whose records
-    /// have all expired keeps its last epoch: without one, no leader finds out that it has diverged.
+    /// have all expired keeps its last epoch: with it, a leader finds out where it has diverged.
     pub fn remove_unused(&mut self, log_start: Offset, log_end: Offset) {
         let has_expired = log_start == log_end && log_end > 0;
         self.truncate_end(log_end.saturating_add(has_expired.into()));

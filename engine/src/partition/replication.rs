@@ -51,7 +51,7 @@ pub struct ReplicaPosition {
     pub leader_epoch: LeaderEpoch,
     /// The next offset. Earlier records are durable, or so old that the leader does not wait for this replica.
     pub offset: Offset,
-    /// Leader epoch of the last record, or -1.
+    /// Leader epoch of the last record, or -1. It may be earlier if that record has expired.
     pub last_epoch: LeaderEpoch,
     /// First offset of the log.
     pub log_start_offset: Offset,
@@ -94,7 +94,9 @@ impl<W> Partition<W> {
     /// Where the next fetch continues if the records before `offset` need not be fetched again.
     #[must_use]
     pub fn replica_position(&self, offset: Offset) -> ReplicaPosition {
-        let last_epoch = self.epochs.epoch_of(offset).unwrap_or(-1);
+        // An empty log may end after records that it never had. With the first epoch, the leader sends it back to those of later ones.
+        let is_doubtful = self.has_expired() && self.placed_in_epoch != self.leader_epoch;
+        let last_epoch = self.epochs.epoch_of(offset).unwrap_or(if is_doubtful { 0 } else { -1 });
         ReplicaPosition {
             leader_epoch: self.leader_epoch,
             offset,
@@ -112,18 +114,24 @@ impl<W> Partition<W> {
         self.epochs.remove_unused(self.offsets.log_start(), self.offsets.log_end());
     }
 
-    /// Gives a log without any epoch that of its leader, if the leader has no records either. [`LeaderEpochs::remove_unused`] says why.
-    ///
-    /// [`LeaderEpochs::remove_unused`]: super::epochs::LeaderEpochs::remove_unused
-    pub(crate) fn adopt_epoch_if_empty(&mut self, leader_start: Offset, high_watermark: Offset) {
-        let end = self.offsets.log_end();
-        let has_expired = end > 0 && [leader_start, high_watermark] == [end; 2];
-        // Only once: after it has moved an empty log to another directory, Apache Kafka refuses even its current epoch.
-        if has_expired && self.epochs.latest().is_none() && self.adopted_epoch != self.leader_epoch
-        {
-            self.adopted_epoch = self.leader_epoch;
-            self.epochs.assign(self.leader_epoch, end);
+    /// Whether the log has had records, but has none left.
+    fn has_expired(&self) -> bool {
+        self.offsets.log_end() > 0 && self.offsets.log_start() == self.offsets.log_end()
+    }
+
+    /// Keeps the log although the leader has refused its position, and removes the epochs without records. `known` is the last epoch that
+    /// the leader may have in common with it. Returns whether the epochs have changed.
+    pub(crate) fn keep_position(&mut self, known: Option<LeaderEpoch>) -> bool {
+        let (end, latest) = (self.offsets.log_end(), self.epochs.latest());
+        self.epochs.truncate_end(end);
+        let is_earlier = |known: &LeaderEpoch| latest.is_some_and(|it| *known < it.epoch);
+        match known.filter(|known| is_earlier(known) && self.has_expired()) {
+            // Without an epoch, an in-sync replica could go back for records that the leader is yet to delete.
+            Some(known) => _ = self.epochs.assign(known, end),
+            // After it has moved an empty log to another directory, Apache Kafka refuses every epoch.
+            None => self.placed_in_epoch = self.leader_epoch,
         }
+        self.epochs.latest() != latest
     }
 
     /// Appends batches that were fetched from the leader. A partial batch at the end is ignored, and so is what follows a batch

@@ -287,6 +287,10 @@ impl Shard {
             return None;
         }
         let cut = |end_offset| Truncation { first_segment, end_offset, ..Truncation::default() };
+        let known_epoch = match queued.item.fetched {
+            Fetched::Diverging(end) => Some(end.epoch),
+            _ => None,
+        };
         let truncation = match queued.item.fetched {
             // The leader has what this replica has lost.
             _ if partition.unrecoverable_tail.is_some() => Some(cut(log_end)),
@@ -314,7 +318,7 @@ impl Shard {
         let Some(truncation) = truncation.filter(|cut| {
             cut.is_restart || cut.end_offset < log_end || partition.unrecoverable_tail.is_some()
         }) else {
-            if partition.epochs.truncate_end(log_end) {
+            if partition.keep_position(known_epoch) {
                 effects.push(write_epochs(partition));
             }
             return Some(self.replica_position(id));
@@ -322,9 +326,12 @@ impl Shard {
         tracing::info!(topic = %partition.topic, partition = id.partition, log_end,
             new_end = truncation.end_offset, is_restart = truncation.is_restart, leader_epoch,
             "the log differs from the leader's: removing records");
+        let (place, is_restart) = (queued.place, truncation.is_restart);
         self.reopen_truncated(now, None, id, truncation, effects);
-        let place = queued.place;
         let resume = move |shard: &mut Self, _, effects: &mut _| {
+            if is_restart && let Some(partition) = shard.partition_mut(id) {
+                partition.placed_in_epoch = leader_epoch;
+            }
             let position = shard.replica_position(id);
             shard.complete_query(place, position, &REPLICATE, effects);
         };
@@ -350,9 +357,6 @@ impl Shard {
         let result =
             self.memory.track(partition, |log| log.append_fetched(&self.pool, now, records));
         self.commits.note_appends(partition);
-        if records.is_empty() {
-            partition.adopt_epoch_if_empty(log_start_offset, high_watermark);
-        }
         if partition.epochs.latest() != epoch_before {
             effects.push(write_epochs(partition));
         }

@@ -229,6 +229,18 @@ fn leader_epochs_may_begin_at_the_log_start() {
 }
 
 #[test]
+fn deleted_records_may_have_a_later_leader_epoch() {
+    let log_dir = TestLogDir::new();
+    let mut bytes = log_dir.read_log(0);
+    bytes[12..16].copy_from_slice(&7_i32.to_be_bytes());
+    log_dir.write_log(0, &bytes);
+    log_dir.write_partition_file("leader-epoch-checkpoint", b"0\n1\n0 10\n");
+    assert_verify_ok(&log_dir);
+    log_dir.write_partition_file("leader-epoch-checkpoint", b"0\n1\n0 0\n");
+    assert!(single_problem(&log_dir).contains("the batch has leader epoch 7"));
+}
+
+#[test]
 fn unparsable_records_are_found_only_by_deep_verification() {
     let log_dir = TestLogDir::new();
     let mut builder =

@@ -20,6 +20,8 @@ pub struct LogState {
     pub epochs: LeaderEpochs,
     /// No batch can have a higher epoch.
     pub epoch_max: LeaderEpoch,
+    /// The records before this offset are deleted. After unclean elections, their epochs may be later than those that follow.
+    pub log_start: Offset,
     /// Base offset of the last batch if it started an epoch.
     pub last_epoch_start: Option<Offset>,
     /// The content of `leader-epoch-checkpoint`.
@@ -40,6 +42,7 @@ impl LogState {
             producer_snapshot_offset: Offset::MAX,
             epochs: LeaderEpochs::default(),
             epoch_max: -1,
+            log_start: 0,
             last_epoch_start: None,
             checkpointed_epochs: LeaderEpochs::default(),
             mismatched_epoch: None,
@@ -51,8 +54,10 @@ impl LogState {
     pub fn apply_batch(&mut self, batch: &ScannedBatch<'_>) -> Option<AbortedTransaction> {
         let header = batch.header;
         self.next_offset = header.next_offset();
-        self.check_epoch(header.partition_leader_epoch, header.base_offset);
-        self.update_epochs(header.partition_leader_epoch, header.base_offset);
+        if self.next_offset > self.log_start {
+            self.check_epoch(header.partition_leader_epoch, header.base_offset);
+            self.update_epochs(header.partition_leader_epoch, header.base_offset);
+        }
         if header.base_offset < self.producer_snapshot_offset {
             if header.is_control() && header.has_producer_id() {
                 self.producers.recent_markers.push(header.base_offset);
@@ -78,11 +83,16 @@ impl LogState {
     }
 
     /// Whether the last epoch in the checkpoint should start with this batch, but the one before it continues. Then this broker was
-    /// elected and replaced before it wrote a record, and crashed before it removed the epoch from the checkpoint.
+    /// elected and replaced before it wrote a record, and crashed before it removed the epoch from the checkpoint. A log whose records had
+    /// all expired kept its last epoch in the same way.
     fn is_unused_epoch(&self, found: LeaderEpoch, base_offset: Offset) -> bool {
         let last = self.checkpointed_epochs.latest();
-        last.is_some_and(|last| last.start_offset == base_offset)
-            && self.checkpointed_epochs.epoch_of(base_offset - 1) == Some(found)
+        let follows_expired = self.log_start > 0 && base_offset == self.log_start;
+        let continues = self.checkpointed_epochs.epoch_of(base_offset - 1) == Some(found);
+        last.is_some_and(|last| match follows_expired {
+            true => last.start_offset <= base_offset,
+            false => last.start_offset == base_offset && continues,
+        })
     }
 
     /// Adds the epoch if it is new. It is dropped again if the next batch has an older one.
@@ -117,6 +127,16 @@ mod tests {
         assert!(!state.is_epoch_checkpoint_wrong);
         state.check_epoch(3, 10);
         assert!(state.is_epoch_checkpoint_wrong);
+    }
+
+    #[test]
+    fn the_epoch_of_an_expired_log_does_not_make_the_next_batch_corrupt() {
+        for (log_start, is_wrong) in [(10, true), (0, false)] {
+            let mut state = LogState { log_start, ..LogState::offsets_only(0) };
+            state.checkpointed_epochs.assign(5, 10);
+            state.check_epoch(3, 10);
+            assert_eq!(state.is_epoch_checkpoint_wrong, is_wrong);
+        }
     }
 
     #[test]

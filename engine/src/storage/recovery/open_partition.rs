@@ -217,6 +217,7 @@ async fn recover(
         },
         epochs: stored_epochs.clone(),
         remote_epochs: is_tiered.then(|| stored_epochs.clone().unwrap_or_default()),
+        log_start: log_start_offset.unwrap_or(0),
         first_offset,
         end_offset_max,
         segment_checkpoint: open.segment_checkpoint.filter(|checkpoint| {

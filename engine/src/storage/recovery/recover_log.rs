@@ -56,6 +56,8 @@ pub struct RecoveryInput {
     pub remote_epochs: Option<LeaderEpochs>,
     /// See [`group_by_segment`].
     pub redo: RedoBySegment,
+    /// The log start offset that is recorded, or 0.
+    pub log_start: Offset,
     /// Where the log begins if there are no segments.
     pub first_offset: Offset,
     /// The log is truncated to this offset. `Offset::MAX` if it is not truncated.
@@ -359,6 +361,7 @@ impl Storage {
             checkpointed_epochs: input.epochs.clone().unwrap_or_default(),
             epochs,
             epoch_max: input.epoch_max,
+            log_start: input.log_start,
             ..LogState::offsets_only(next_offset)
         };
         Ok((sealed, state))

@@ -157,6 +157,7 @@ impl Storage {
             checkpointed_epochs: epochs.clone(),
             epochs,
             epoch_max: input.epoch_max,
+            log_start: input.log_start,
             ..LogState::offsets_only(active.next_offset)
         };
         let redo = input.redo.get(&base).map(Vec::as_slice).unwrap_or_default();

@@ -60,20 +60,96 @@ fn expired_log_gets_all_records_of_the_next_leader() {
             }
             node.catch_up(&leader, 10_000);
             let copy = node.crash(true, Leadership { leader: 1, epoch: 8 }).read_all();
-            let mut expected = summary(&leader.read_all());
-            expected.retain(|(_, epoch, _)| *epoch == 7);
-            assert_eq!(summary(&copy), expected, "{history:?}, {elected_at}, {restarts}");
+            let (copy, all) = (summary(&copy), summary(&leader.read_all()));
+            let is_complete = all.iter().all(|it| it.1 < 7 || copy.contains(it));
+            assert!(is_complete && all.ends_with(&copy), "{history:?}, {elected_at}, {restarts}");
         }
     }
 }
 
 #[test]
-fn epoch_that_the_leader_refuses_is_not_adopted_again() {
-    let node = expired_follower(History::Added);
-    for expected in [7, -1, -1] {
-        let range = Fetched::OutOfRange { log_start_offset: END, log_end_offset: END };
-        node.replicate(7, range).unwrap();
-        let position = node.replicate(7, records(END, Bytes::new(), END)).unwrap();
-        assert_eq!(position.last_epoch, expected);
+fn expired_log_keeps_its_end_after_a_clean_election() {
+    for history in [History::Copied, History::Led] {
+        let (node, leader) = (expired_follower(history), leader_from(END));
+        node.catch_up(&leader, 10_000);
+        assert_eq!(node.position().log_start_offset, END, "{history:?}");
     }
+}
+
+#[test]
+fn leader_that_refuses_every_epoch_is_followed_without_one() {
+    for history in [History::Copied, History::Led, History::Added] {
+        let node = expired_follower(history);
+        assert!(node.position().last_epoch >= 0, "{history:?}");
+        let range = Fetched::OutOfRange { log_start_offset: END, log_end_offset: END };
+        assert_eq!(node.replicate(7, range).unwrap().last_epoch, -1, "{history:?}");
+        let position = node.replicate(7, records(END, Bytes::new(), END)).unwrap();
+        assert_eq!(position.last_epoch, -1, "{history:?}");
+    }
+}
+
+#[test]
+fn expired_log_gets_all_records_after_a_second_unclean_election() {
+    let leadership = |epoch| Leadership { leader: 2, epoch };
+    let node = expired_follower(History::Copied).crash(true, leadership(7));
+    node.replicate(7, Fetched::Diverging(EpochEnd { epoch: 5, end_offset: 2 })).unwrap();
+    let (node, leader) =
+        (node.crash(true, leadership(8)), leader_from(0).crash(true, leadership(8)));
+    node.catch_up(&leader, 10_000);
+    let copy = node.crash(true, Leadership { leader: 1, epoch: 9 }).read_all();
+    assert_eq!(summary(&copy), summary(&leader.read_all()));
+}
+
+#[test]
+fn records_after_deleted_ones_of_a_later_epoch_are_not_corrupt() {
+    let node = expired_follower(History::Copied);
+    node.replicate(7, Fetched::Diverging(EpochEnd { epoch: 3, end_offset: END + 2 })).unwrap();
+    let batch = stored_batch(&node.sim, END, 3);
+    node.replicate(7, records(END, batch.clone(), 0)).unwrap();
+    assert_eq!(node.crash(true, Leadership { leader: 1, epoch: 8 }).read_all(), batch);
+}
+
+fn power_off(node: Node) -> Sim {
+    let Node { sim, client, .. } = node;
+    drop(client);
+    crash(&sim, true);
+    sim
+}
+
+/// Any of three disks leads each epoch, however stale it is. The others stay away, stop half-way, or catch up and may then expire.
+fn run_unclean_elections(seed: u64) {
+    let mut disks = Vec::from([0, 1, 2].map(|disk| Sim::new(3 * seed + disk)));
+    let dice = Sim::new(seed);
+    let below = |limit: usize| usize::try_from(dice.env(0).random()).unwrap() % limit;
+    for epoch in 0..12 {
+        let leadership = Leadership { leader: 2, epoch };
+        let leader = Node::start(2, disks.remove(below(3)), leadership);
+        (0..below(2) * below(6)).for_each(|_| leader.settle());
+        let mut written = summary(&leader.read_all());
+        written.retain(|(_, written_in, _)| *written_in == epoch);
+        for _ in 0..below(3) {
+            let node = Node::start(1, disks.remove(0), leadership);
+            if below(3) == 0 {
+                node.replicate(epoch, leader.fetch(node.position(), 1)).unwrap();
+            } else {
+                node.catch_up(&leader, 10_000);
+                let ReplicaPosition { offset: end, log_start_offset: start, .. } = node.position();
+                let is_copied = |(offset, ..): &(Offset, _, _)| (start..end).contains(offset);
+                assert!(
+                    written.iter().all(is_copied),
+                    "seed {seed}, epoch {epoch}: {start}..{end}"
+                );
+                let start = [0, end - 1, end, end][below(4)];
+                node.replicate(epoch, records(end, Bytes::new(), start)).unwrap();
+                node.sim.run_until(node.sim.now().plus_ms(1_000));
+            }
+            disks.push(power_off(node));
+        }
+        disks.push(power_off(leader));
+    }
+}
+
+#[test]
+fn replica_that_has_caught_up_has_all_records_since_the_last_unclean_election() {
+    (0..30).for_each(run_unclean_elections);
 }

@@ -373,9 +373,7 @@ fn check_epochs(
         Err(error) => return report.problem(&name, &format!("{}: {error}", epochs::FILE_NAME)),
     };
     // Kafka empties the file when it copies a message of an older format.
-    if known.starts().is_empty() {
-        return Ok(());
-    }
+    let Some(first) = known.starts().first() else { return Ok(()) };
     let is_unknown = |start: &&EpochStart| {
         start.epoch >= 0 && !known.is_consistent(start.epoch, start.start_offset)
     };
@@ -393,8 +391,10 @@ fn check_epochs(
             format!("offset {start_offset}: {file} has leader epoch {epoch}, but no batch has it");
         return report.problem(&name, &text);
     }
+    // After unclean elections, deleted records may have any epoch.
+    let kept = found.iter().filter(|run| run.last_base_offset >= first.start_offset);
     // After a crash, the file may lack the newest epoch.
-    match found.iter().map(|run| &run.start).find(is_unknown).filter(|_| context.is_clean) {
+    match kept.map(|run| &run.start).find(is_unknown).filter(|_| context.is_clean) {
         Some(EpochStart { epoch, start_offset }) => {
             let says = known.epoch_of(*start_offset);
             let says = says.map_or("none".to_owned(), |epoch| epoch.to_string());

@@ -1,4 +1,4 @@
-//! Finds the logs whose segments were deleted while a full disk had no room for a producer snapshot. After a crash, the broker cannot know the
+//! Finds the logs whose segments were deleted while a full disk had no room for a producer snapshot. After a restart, the broker cannot know the
 //! producers of these segments (`docs/concepts/durability.md`).
 
 use millrace_engine::log::file_names::{FileKind, FileState, LogFileName, directory_name};

@@ -63,12 +63,15 @@ impl DiskBeforeStart {
 /// Whether a later start could apply a record to the log that now ends at `end`.
 fn can_be_replayed(sim: &Sim, partition: &str, end: Offset, record: &RedoRecord) -> bool {
     let files = partition_files(sim, partition);
-    let find = |wanted: &str| files.iter().find(|(name, _)| name == wanted).map(|(_, file)| file);
-    // A lost segment before the log's end is not created again in this generation, unless a record has its start.
-    let segment = LogFileName::live(record.segment, FileKind::Log).to_string();
-    let is_gone = record.segment < end && record.position > 0 && find(&segment).is_none();
-    let metadata = find(PARTITION_METADATA).and_then(|file| {
-        PartitionMetadata::from_text(&String::from_utf8_lossy(&bytes_of(file))).ok()
-    });
+    let names = files.iter().filter_map(|(name, _)| LogFileName::parse(name));
+    let mut segments = names.filter(|it| *it == LogFileName::live(it.offset, FileKind::Log));
+    // A lost segment before the whole log is not created again in this generation, unless a record has its start.
+    let is_gone = record.segment < end
+        && record.position > 0
+        && segments.all(|it| it.offset > record.segment);
+    let metadata =
+        files.iter().find(|(name, _)| name == PARTITION_METADATA).and_then(|(_, file)| {
+            PartitionMetadata::from_text(&String::from_utf8_lossy(&bytes_of(file))).ok()
+        });
     !is_gone && metadata.is_some_and(|it| it.is_redo_valid(record.generation, record.segment))
 }

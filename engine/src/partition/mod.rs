@@ -112,6 +112,8 @@ pub struct Partition<W> {
     pub leader_log_start: Offset,
     /// As a follower, the last epoch whose leader has told it where an empty log continues, or -1.
     pub(crate) placed_in_epoch: LeaderEpoch,
+    /// As a follower, the last leader epoch that it has adopted for an empty log, or -1.
+    adopted_epoch: LeaderEpoch,
     /// Log start, log end and the offsets between them.
     pub offsets: LogOffsets,
     /// Idempotent producers.
@@ -218,6 +220,7 @@ impl<W> Partition<W> {
             leader_high_watermark: high_watermark,
             leader_log_start: 0,
             placed_in_epoch: -1,
+            adopted_epoch: -1,
             offsets,
             producers,
             epochs,

@@ -119,6 +119,18 @@ impl<W> Partition<W> {
         self.offsets.log_end() > 0 && self.offsets.log_start() == self.offsets.log_end()
     }
 
+    /// Gives an expired log without an epoch that of its leader, if the leader has no records either. Otherwise it could go back, although
+    /// it is in sync, to records that the next leader is yet to delete.
+    pub(crate) fn adopt_epoch_if_empty(&mut self, leader_start: Offset, leader_end: Offset) {
+        let end = self.offsets.log_end();
+        let is_same = self.has_expired() && [leader_start, leader_end] == [end; 2];
+        // Only once, because the leader may refuse it.
+        if is_same && self.epochs.latest().is_none() && self.adopted_epoch != self.leader_epoch {
+            self.adopted_epoch = self.leader_epoch;
+            self.epochs.assign(self.leader_epoch, end);
+        }
+    }
+
     /// Keeps the log although the leader has refused its position, and removes the epochs without records. `known` is the last epoch that
     /// the leader may have in common with it. Returns whether the epochs have changed.
     pub(crate) fn keep_position(&mut self, known: Option<LeaderEpoch>) -> bool {
@@ -126,7 +138,6 @@ impl<W> Partition<W> {
         self.epochs.truncate_end(end);
         let is_earlier = |known: &LeaderEpoch| latest.is_some_and(|it| *known < it.epoch);
         match known.filter(|known| is_earlier(known) && self.has_expired()) {
-            // Without an epoch, an in-sync replica could go back for records that the leader is yet to delete.
             Some(known) => _ = self.epochs.assign(known, end),
             // After it has moved an empty log to another directory, Apache Kafka refuses every epoch.
             None => self.placed_in_epoch = self.leader_epoch,
@@ -212,7 +223,9 @@ impl<W> Partition<W> {
         let is_empty = self.sealed.is_empty() && self.bytes() == 0 && !self.has_remote_part();
         // Positions in a segment are relative to its base offset.
         let is_far = header.last_offset() - self.active().base_offset > i64::from(i32::MAX);
-        if is_empty && (header.base_offset < end || is_far) {
+        // After unclean elections, a follower's deleted records may end within a batch of its leader.
+        let is_cut = header.base_offset < end && self.has_expired() && !self.is_leader();
+        if is_cut || (is_empty && (header.base_offset < end || is_far)) {
             return Some(LogObstacle::Start(header.first_offset_min()));
         }
         (header.first_offset_min() > end && !self.has_offset_gaps())

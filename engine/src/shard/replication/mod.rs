@@ -15,6 +15,7 @@ pub mod repairs;
 pub mod timeline;
 
 use std::collections::{BTreeSet, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -287,9 +288,10 @@ impl Shard {
             return None;
         }
         let cut = |end_offset| Truncation { first_segment, end_offset, ..Truncation::default() };
-        let known_epoch = match queued.item.fetched {
-            Fetched::Diverging(end) => Some(end.epoch),
-            _ => None,
+        let (known_epoch, leader_end) = match queued.item.fetched {
+            Fetched::Diverging(end) => (Some(end.epoch), None),
+            Fetched::OutOfRange { log_end_offset, .. } => (None, Some(log_end_offset)),
+            _ => (None, None),
         };
         let truncation = match queued.item.fetched {
             // The leader has what this replica has lost.
@@ -326,17 +328,38 @@ impl Shard {
         tracing::info!(topic = %partition.topic, partition = id.partition, log_end,
             new_end = truncation.end_offset, is_restart = truncation.is_restart, leader_epoch,
             "the log differs from the leader's: removing records");
-        let (place, is_restart) = (queued.place, truncation.is_restart);
+        let restart =
+            leader_end.filter(|_| truncation.is_restart).map(|end| truncation.end_offset..end);
+        let place = queued.place;
         self.reopen_truncated(now, None, id, truncation, effects);
         let resume = move |shard: &mut Self, _, effects: &mut _| {
-            if is_restart && let Some(partition) = shard.partition_mut(id) {
-                partition.placed_in_epoch = leader_epoch;
+            if let Some(leader_log) = restart {
+                shard.note_restart(id, leader_epoch, leader_log, effects);
             }
             let position = shard.replica_position(id);
             shard.complete_query(place, position, &REPLICATE, effects);
         };
         self.wait_until_open(id, QueuedItem::other(resume), effects);
         None
+    }
+
+    /// The log has been restarted where that of its leader in `epoch` begins.
+    fn note_restart(
+        &mut self,
+        id: TopicPartition,
+        epoch: LeaderEpoch,
+        leader_log: Range<Offset>,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some(partition) = self.partition_mut(id).filter(|it| it.check_follower(epoch).is_ok())
+        else {
+            return;
+        };
+        partition.placed_in_epoch = epoch;
+        partition.adopt_epoch_if_empty(leader_log.start, leader_log.end);
+        if partition.epochs.latest().is_some() {
+            effects.push(write_epochs(partition));
+        }
     }
 
     /// Appends fetched batches. If the log has to be prepared for them, it is reopened first.
@@ -357,6 +380,9 @@ impl Shard {
         let result =
             self.memory.track(partition, |log| log.append_fetched(&self.pool, now, records));
         self.commits.note_appends(partition);
+        if records.is_empty() {
+            partition.adopt_epoch_if_empty(log_start_offset, high_watermark);
+        }
         if partition.epochs.latest() != epoch_before {
             effects.push(write_epochs(partition));
         }

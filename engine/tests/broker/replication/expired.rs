@@ -19,7 +19,7 @@ fn expired_follower(history: History) -> Node {
     let mut node = follower();
     if matches!(history, History::Added) {
         let range = Fetched::OutOfRange { log_start_offset: END, log_end_offset: END };
-        node.replicate(5, range).unwrap();
+        assert_eq!(node.replicate(5, range).unwrap().last_epoch, 5);
     } else {
         for offset in [0, 2] {
             node.replicate(5, records(offset, stored_batch(&node.sim, offset, 5), 0)).unwrap();
@@ -69,7 +69,7 @@ fn expired_log_gets_all_records_of_the_next_leader() {
 
 #[test]
 fn expired_log_keeps_its_end_after_a_clean_election() {
-    for history in [History::Copied, History::Led] {
+    for history in [History::Copied, History::Led, History::Added] {
         let (node, leader) = (expired_follower(history), leader_from(END));
         node.catch_up(&leader, 10_000);
         assert_eq!(node.position().log_start_offset, END, "{history:?}");
@@ -81,10 +81,12 @@ fn leader_that_refuses_every_epoch_is_followed_without_one() {
     for history in [History::Copied, History::Led, History::Added] {
         let node = expired_follower(history);
         assert!(node.position().last_epoch >= 0, "{history:?}");
-        let range = Fetched::OutOfRange { log_start_offset: END, log_end_offset: END };
-        assert_eq!(node.replicate(7, range).unwrap().last_epoch, -1, "{history:?}");
-        let position = node.replicate(7, records(END, Bytes::new(), END)).unwrap();
-        assert_eq!(position.last_epoch, -1, "{history:?}");
+        let range = || Fetched::OutOfRange { log_start_offset: END, log_end_offset: END };
+        for expected in [7, -1, -1] {
+            assert_eq!(node.replicate(7, range()).unwrap().last_epoch, -1, "{history:?}");
+            let position = node.replicate(7, records(END, Bytes::new(), END)).unwrap();
+            assert_eq!(position.last_epoch, expected, "{history:?}");
+        }
     }
 }
 
@@ -109,6 +111,14 @@ fn records_after_deleted_ones_of_a_later_epoch_are_not_corrupt() {
     assert_eq!(node.crash(true, Leadership { leader: 1, epoch: 8 }).read_all(), batch);
 }
 
+#[test]
+fn deleted_records_may_end_within_a_batch_of_the_leader() {
+    let node = expired_follower(History::Copied);
+    let batch = stored_batch(&node.sim, END - 1, 3);
+    assert_eq!(node.replicate(7, records(END, batch.clone(), 0)).unwrap().offset, END + 1);
+    assert_eq!(node.crash(true, Leadership { leader: 1, epoch: 8 }).read_all(), batch);
+}
+
 fn power_off(node: Node) -> Sim {
     let Node { sim, client, .. } = node;
     drop(client);
@@ -124,7 +134,10 @@ fn run_unclean_elections(seed: u64) {
     for epoch in 0..12 {
         let leadership = Leadership { leader: 2, epoch };
         let leader = Node::start(2, disks.remove(below(3)), leadership);
-        (0..below(2) * below(6)).for_each(|_| leader.settle());
+        for _ in 0..below(2) * below(4) {
+            leader.append(batch(&leader.sim, [1, 3][below(2)], 10));
+            leader.settle();
+        }
         let mut written = summary(&leader.read_all());
         written.retain(|(_, written_in, _)| *written_in == epoch);
         for _ in 0..below(3) {

@@ -100,12 +100,14 @@ class Migration:
        needs=NEEDS, stage=FRESH, seconds=1500, quick=False, long=True)
 def migration(context: Context) -> None:
     """Kafka 4.3.1 can itself lose a confirmed acknowledgement when its coordinator moves: a late write lowers the start offset.
-    If this check fails that way, dump `__share_group_state` to see which broker lowered it."""
+    That is ignored only before millrace joins. If this check fails that way later, `__share_group_state` shows which broker lowered it."""
     with Cluster(context.work, "kafka", controllers=1, overrides=SETTINGS) as context.broker:
         steps, ours = Migration(context), context.target.name
         steps.place(1, 2)
         steps.fill_paused()
         steps.continue_paused(dict.fromkeys(range(8), 1), {0: ACCEPT, 2: ACCEPT, 5: REJECT})
+        for group in steps.groups:
+            group.checked_since_ms = time.time() * 1000
         steps.restart(1, ours)
         for coordinators in itertools.product((2, 1), repeat=2):
             steps.place(*coordinators)

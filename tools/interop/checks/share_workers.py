@@ -89,6 +89,8 @@ class ShareGroup:
         self.ports = [int(address.split(":")[1]) for address in context.bootstrap.split(",")]
         self.lines_read: dict[Process, int] = {}
         self.deliveries: dict[Position, list[Delivery]] = defaultdict(list)
+        # Earlier redeliveries need no reason.
+        self.checked_since_ms: float = 0
         self.errors: list[str] = []
         self.configure({"share.auto.offset.reset": "earliest", **settings})
 
@@ -168,7 +170,8 @@ class ShareGroup:
             expect(all(each.value == records.get(position) and 1 <= each.number <= DELIVERY_LIMIT for each in deliveries),
                    f"{position} has {records.get(position, 'no committed record')}, but was delivered as {deliveries}")
         for position, earlier, later in self.redeliveries():
-            expect(planned(earlier.value, earlier.number) == RELEASE and earlier.number < later.number,
+            is_released = planned(earlier.value, earlier.number) == RELEASE and earlier.number < later.number
+            expect(is_released or later.time_ms < self.checked_since_ms,
                    f"a confirmed acknowledgement of {position} was lost: {earlier}, and then {later}")
 
 

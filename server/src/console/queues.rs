@@ -68,9 +68,10 @@ impl ConsoleQueues {
         }
         let (queues, client) = (self.clone(), broker.client.clone());
         let worker = Rc::new(Worker::new(Rc::clone(broker)));
+        // Not in the task, which may first run after the broker has announced that it is ready.
+        self.queue(client.shard().into()).signals.get_or_init(|| client.signals().clone());
         broker.client.env().spawn(async move {
             let queue = queues.queue(client.shard().into());
-            queue.signals.get_or_init(|| client.signals().clone());
             loop {
                 client.wake_up().wait_as_console().await;
                 while let Some(task) = queue.tasks.pop() {
@@ -180,4 +181,22 @@ fn stopping() -> HostError {
 
 fn unavailable(text: &str) -> HostError {
     HostError::Unavailable(text.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::simulated_broker;
+
+    #[test]
+    fn shard_accepts_jobs_before_its_task_has_run() {
+        simulated_broker::run_with_defaults(None, |client| async move {
+            let queues = ConsoleQueues::new(1);
+            assert!(queues.running().is_err());
+
+            queues.serve(&client.broker);
+
+            assert!(queues.running().is_ok());
+        });
+    }
 }

@@ -76,14 +76,20 @@ impl Console {
         })
     }
 
+    /// Opens the API ahead of [`Self::start`]. Pages that need a sample wait for it.
+    pub fn open(&self) {
+        self.is_running.store(true, Ordering::Release);
+    }
+
     /// Opens the API and begins to sample the cluster. Call it when the broker is running.
     ///
     /// # Errors
-    /// If the thread of the sampler cannot be started.
+    /// If the thread of the sampler cannot be started. The API is then closed.
     pub fn start(&self) -> io::Result<()> {
         let monitor = Arc::clone(&self.monitor);
-        sync::spawn("console-sampler", Box::new(move || monitor.run()))?;
-        self.is_running.store(true, Ordering::Release);
+        sync::spawn("console-sampler", Box::new(move || monitor.run()))
+            .inspect_err(|_| self.stop())?;
+        self.open();
         Ok(())
     }
 

@@ -167,9 +167,14 @@ impl AdminState {
 
     /// Marks the broker as running, and starts its console.
     pub fn set_running(&self, running: RunningBroker) {
+        let mount = self.console.get();
+        // The API must be open once `/readyz` passes, but the first sample must find the broker running.
+        if let Some(Ok(console)) = mount.map(|mount| &mount.console) {
+            console.open();
+        }
         // It is only called once.
         drop(self.running.set(running));
-        if let Some(mount) = self.console.get() {
+        if let Some(mount) = mount {
             mount.start();
         }
     }

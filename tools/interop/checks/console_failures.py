@@ -1,8 +1,11 @@
 """The console tells the truth when something is broken, and looking changes nothing."""
 
+import os
+from http.client import HTTPConnection
+
 import kafka_node
 from check import Context, check, expect
-from console_api import Console, refused
+from console_api import PREFIX, Console, refused
 
 from target import TEST_SETTINGS
 
@@ -25,6 +28,32 @@ def looking(context: Context) -> None:
             console.request(f"/console/api/v1/{route}?name=missing&topic=missing")
         expect_equal(refused(console.post, "groups/reset", name="missing", to="latest", preview=True).code, "not_found")
         expect_equal(list(confluent.admin(context).list_topics(timeout=60).topics), [])
+
+
+def status(connection: HTTPConnection, path: str) -> int:
+    connection.request("GET", path)
+    response = connection.getresponse()
+    response.read()
+    return response.status
+
+
+@check("console failures: none in the first request after /readyz has passed", long=True, **ONLY | {"seconds": 900})
+def first_request(context: Context) -> None:
+    address = f"127.0.0.1:{kafka_node.free_port()}"
+    broker = context.fresh({**TEST_SETTINGS, "millrace.admin.listener": address})
+    for _ in range(100):
+        broker.launch()
+        probe = HTTPConnection(address, timeout=60)
+        try:
+            kafka_node.wait_for_port(probe.port, broker.process)
+            # The admin port's threads now run ahead of the main thread, which finishes the start.
+            os.setpriority(os.PRIO_PROCESS, broker.process.pid, 19)
+            while status(probe, "/readyz") != 200:
+                pass
+            expect_equal(status(probe, f"{PREFIX}records/detail?topic=missing&partition=0&offset=0"), 404)
+        finally:
+            probe.close()
+            broker.stop()
 
 
 @check("console failures: an open transaction and an offset beyond the end are named as causes", needs=("venv",), **ONLY)

@@ -452,12 +452,14 @@ fn fuzz_metadata(input: &[u8]) {
                 assert!(taken <= log.len());
                 let loaded = loader.finish();
                 assert!(loaded.next_offset >= 0);
-                let written = snapshot::write(&loaded.image, &[], 0);
+                let written = snapshot::write(&loaded.image, &loaded.quorum_records(), 0);
                 let written = written.expect("a decoded record can be encoded");
                 let id = SnapshotId::from_image(&loaded.image);
                 let read = snapshot::read(id, &written);
                 let read = read.expect("an encoded record can be decoded");
-                assert!(read.image.is_same_state(&loaded.image));
+                let reloaded = MetadataLoader::from_snapshot(id, read).finish();
+                assert!(reloaded.image.is_same_state(&loaded.image));
+                assert_eq!(reloaded.quorum_records(), loaded.quorum_records());
             }
         }
         1 => {

@@ -119,6 +119,8 @@ def without_commits(context: Context) -> None:
         eventually(lambda: len(causes(console, "g")), 2)
         eventually(lambda: 7 in console.get("groups/history", name="g", range_s=60)["lag_records"], True)
         console.post("groups/delete", name="g", confirm="g")
+        # Only a sample without the group tells the two apart.
+        eventually(lambda: console.get("groups")["items"], [])
         reader = confluent.consumer(context, "g", **{"client.id": "silent"})
         reader.subscribe(["orders"])
         confluent.read(reader, 20, 60)

@@ -193,13 +193,17 @@ impl Node<'_> {
             }
             started => started.map_err(engine_error)?,
         };
-        let listening = wait_for_listeners(reports, shards);
+        // The registration can succeed although the cancellation is already stopping the shards.
+        let is_stopping = signals.shutdown.has_started() && is_cancelled();
+        let listening = if is_stopping { Ok(()) } else { wait_for_listeners(reports, shards) };
         drop((port_reservations, progress));
         if let Some(huge_pages) = huge_pages {
             huge_pages.enable_under_load();
         }
         let mut has_failed = false;
-        if listening.is_ok() {
+        if is_stopping {
+            tracing::info!("{}", BootError::Stopped);
+        } else if listening.is_ok() {
             let cluster_id = identity.cluster_id.clone();
             self.admin_state.set_running(RunningBroker { cluster_id, signals: signals.clone() });
             announce(self.config, &addresses, &identity, shards);

@@ -1,6 +1,8 @@
 """Clusters whose brokers have as many shards as on a large server."""
 
+import random
 import re
+import signal
 import struct
 import time
 import urllib.request
@@ -9,9 +11,11 @@ from contextlib import suppress
 from pathlib import Path
 
 import kafka_node
-from check import FRESH, IS_LONG, Context, check, expect
+from check import FRESH, IS_LONG, SEED, Context, check, expect
 from cluster import Cluster, CombinedCluster, Node
 from credentials import Authority
+
+from target import Broker
 
 from . import confluent, wire
 from .applications import JavaMember
@@ -183,3 +187,43 @@ def secured_moves(context: Context) -> None:
         # The producer needs one call. A follower on another shard would add two.
         confluent.until(lambda: calls_per_record() <= 1, "the connections have not moved", 60)
         expect(metric(leader, "millrace_authentications_total", '"failed"') == [0], leader.log_tail())
+
+
+def stop_during_starts(broker: Broker, starts: int) -> None:
+    rng = random.Random(SEED)
+
+    def begin() -> float:
+        broker.launch()
+        while broker.alive() and b" is starting" not in broker.log.read_bytes()[broker.log_start:]:
+            time.sleep(0.001)
+        return time.monotonic()
+
+    try:
+        for round_ in range(starts):
+            # The duration depends on the load of the machine.
+            if round_ % 20 == 0:
+                began = begin()
+                broker.wait()
+                seconds = time.monotonic() - began
+                expect(broker.stop() == 0, broker.log_tail())
+            begin()
+            time.sleep(seconds * rng.random())
+            broker.process.terminate()
+            # A start looks for signals every 100 ms. After this pause it looks at once, wherever it is.
+            time.sleep(0.002)
+            broker.process.send_signal(signal.SIGSTOP)
+            time.sleep(0.1)
+            broker.resume()
+            status = broker.wait_for_exit()
+            expect(status == 0, f"start {round_} ended with status {status}:\n{broker.log_tail()}")
+    finally:
+        broker.kill()
+
+
+@check("many shards: SIGTERM at any moment of the start ends a node with status 0", long=True, **OPTIONS | {"seconds": 900})
+def signal_during_start(context: Context) -> None:
+    stop_during_starts(context.fresh({"millrace.shards": "31", "millrace.admin.listener": ""}), 200)
+    with three_nodes(context, SETTINGS | {"millrace.shards": "31"}) as cluster:
+        cluster.start()
+        cluster.nodes[0].stop()
+        stop_during_starts(cluster.nodes[0], 40)

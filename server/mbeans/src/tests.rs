@@ -165,6 +165,9 @@ fn files_that_cannot_be_honoured_are_refused() {
         ("httpServer: {ssl: {mutualTLS: true, keyStore: {filename: k}}}", "trustStore is missing"),
         (&aliases, "too many values"),
         (&"[".repeat(100_000), "nested"),
+        ("rules: [{pattern: a, name: {{ template }}}]", "a key must be a single value at line 1"),
+        (&"? ".repeat(100), "a key must be a single value"),
+        (&"? - ".repeat(50), "a key must be a single value"),
     ] {
         let error = config(file, false).err().unwrap_or_default();
         assert!(error.contains(cause), "{cause}: {error}");

@@ -76,6 +76,10 @@ impl<'de> Visitor<'de> for Bounded<'_> {
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
         let mut map = Map::new();
         while let Some((key, value)) = entries.next_entry_seed(self, self)? {
+            // As text, a key within keys would double its escapes at each level.
+            if key.is_array() || key.is_object() {
+                return Err(Error::custom("a key must be a single value"));
+            }
             map.insert(key.as_str().map_or_else(|| key.to_string(), str::to_owned), value);
         }
         let merged = match map.remove("<<") {

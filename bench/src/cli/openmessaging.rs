@@ -3,8 +3,14 @@
 //! Several topics become one topic with the partitions, producers and consumers of all of them. `payloadFile` is
 //! ignored; payloads are generated.
 
+use std::fmt;
+
 use serde::Deserialize;
+use serde::de::{Deserializer, Error, IgnoredAny, MapAccess, Visitor};
 use serde_yaml_ng::{Mapping, Value};
+
+/// More than exist.
+const SETTINGS_MAX: usize = 64;
 
 /// Settings without an equivalent: names, payload files, and the search for the maximum rate.
 const IGNORED_SETTINGS: [&str; 13] = [
@@ -75,10 +81,42 @@ fn unquote(value: &mut Value) {
     }
 }
 
+/// The settings as texts. Lists and mappings are not read, because aliases can expand them without limit.
+#[derive(Default)]
+struct Settings(Mapping);
+
+impl<'de> Deserialize<'de> for Settings {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(Self::default())
+    }
+}
+
+impl<'de> Visitor<'de> for Settings {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("settings with their values")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut entries: A) -> Result<Self, A::Error> {
+        while let Some(name) = entries.next_key::<String>()? {
+            if IGNORED_SETTINGS.contains(&name.as_str()) {
+                entries.next_value::<IgnoredAny>()?;
+            } else if self.0.contains_key(&name) {
+                return Err(Error::custom(format!("{name} is set twice")));
+            } else if self.0.len() == SETTINGS_MAX {
+                return Err(Error::custom("it has too many settings"));
+            } else {
+                self.0.insert(name.into(), entries.next_value::<String>()?.into());
+            }
+        }
+        Ok(self)
+    }
+}
+
 pub fn to_flags(text: &str) -> Result<Vec<String>, String> {
-    let read: Result<Option<Mapping>, _> = serde_yaml_ng::from_str(text);
-    let mut settings = read.map_err(|error| error.to_string())?.unwrap_or_default();
-    settings.retain(|name, _| name.as_str().is_none_or(|name| !IGNORED_SETTINGS.contains(&name)));
+    let read: Result<Option<Settings>, _> = serde_yaml_ng::from_str(text);
+    let Settings(mut settings) = read.map_err(|error| error.to_string())?.unwrap_or_default();
     settings.values_mut().for_each(unquote);
     // Errors name the setting only if they come from a text.
     let plain = serde_yaml_ng::to_string(&settings).map_err(|error| error.to_string())?;
@@ -145,6 +183,23 @@ mod tests {
         let error =
             super::to_flags("topics: 1\npartitionsPerTopc: 2\n").expect_err("an unknown setting");
         assert!(error.contains("partitionsPerTopc") && error.contains("partitionsPerTopic"));
+    }
+
+    #[test]
+    fn aliases_do_not_multiply() {
+        let lists: String =
+            (1..30).map(|n| format!(", &a{n} [*a{0}, *a{0}, *a{0}]", n - 1)).collect();
+        let ignored = format!("name: [&a0 x{lists}]");
+        assert_eq!(to_flags(&ignored), to_flags(""));
+        let error = to_flags(&format!("{ignored}\ntopics: *a29")).expect_err("a list");
+        assert!(error.starts_with("topics: "), "{error}");
+        let many: String = (0..100).map(|n| format!("\nk{n}: *a0")).collect();
+        assert!(to_flags(&(ignored + &many)).is_err_and(|it| it.contains("too many settings")));
+        assert!(to_flags("topics: 1\ntopics: 2").is_err_and(|it| it.contains("set twice")));
+        assert_eq!(
+            to_flags("topics: &a 0x10\nmessageSize: *a\nproducerRate: 1e3"),
+            Ok(to_flags("topics: 16\nmessageSize: 16\nproducerRate: 1000").expect("a valid file"))
+        );
     }
 
     #[test]

@@ -147,6 +147,7 @@ fn files_that_cannot_be_honoured_are_refused() {
     let aliases = format!("a: &a {}\nb: [{}]", "x".repeat(100_000), "*a,".repeat(1_000));
     for (file, cause) in [
         ("rules: [{pattern: '('}]", "rules[0].pattern is invalid"),
+        (r"rules: [{pattern: '(a\g<1>?\g<1>?\g<1>?)'}]", "calls a group"),
         ("mutualTLS: true", "belongs in httpServer"),
         ("rules: [{name: a}]", "pattern is missing"),
         ("rules: 3", "must be a list"),
@@ -165,9 +166,9 @@ fn files_that_cannot_be_honoured_are_refused() {
         ("httpServer: {ssl: {mutualTLS: true, keyStore: {filename: k}}}", "trustStore is missing"),
         (&aliases, "too many values"),
         (&"[".repeat(100_000), "nested"),
-        ("rules: [{pattern: a, name: {{ template }}}]", "a key must be a single value at line 1"),
-        (&"? ".repeat(100), "a key must be a single value"),
-        (&"? - ".repeat(50), "a key must be a single value"),
+        ("rules: [{pattern: a, name: {{ template }}}]", "unquoted {{ template }} at line 1"),
+        (&"? ".repeat(100), "a key is a list or a mapping"),
+        (&"? - ".repeat(50), "a key is a list or a mapping"),
     ] {
         let error = config(file, false).err().unwrap_or_default();
         assert!(error.contains(cause), "{cause}: {error}");

@@ -78,7 +78,9 @@ impl<'de> Visitor<'de> for Bounded<'_> {
         while let Some((key, value)) = entries.next_entry_seed(self, self)? {
             // As text, a key within keys would double its escapes at each level.
             if key.is_array() || key.is_object() {
-                return Err(Error::custom("a key must be a single value"));
+                return Err(Error::custom(
+                    "a key is a list or a mapping, as in an unquoted {{ template }}",
+                ));
             }
             map.insert(key.as_str().map_or_else(|| key.to_string(), str::to_owned), value);
         }

@@ -1,6 +1,13 @@
 //! Regular expressions and replacements in Java's syntax, as Kafka's settings have them.
 
-use fancy_regex::{Captures, Regex};
+use fancy_regex::{Captures, CompileError, Error, Expr, Regex, RegexBuilder};
+
+/// The usual limit for [`compile_within`], which is the library's limit for one automaton.
+pub const AUTOMATON_BYTES_MAX: usize = 10 << 20;
+/// The longest pattern, also after its translation.
+pub const PATTERN_BYTES_MAX: usize = 256 << 10;
+/// The sizes of a backtracking program that are tried, in instructions.
+const PROGRAM_SIZES: [usize; 4] = [12, 48, 384, 8_192];
 
 /// Syntax with the characters that it matches here, but not in Java.
 const DOUBTFUL: [(&str, &[char]); 2] =
@@ -26,6 +33,12 @@ impl WholePattern {
     /// # Errors
     /// Why it is invalid.
     pub fn new(pattern: &str) -> Result<Self, String> {
+        refuse_calls(&translate(pattern))?;
+        Self::allowing_calls(pattern)
+    }
+
+    /// For the rules of certificates, where existing configurations may call groups.
+    pub(crate) fn allowing_calls(pattern: &str) -> Result<Self, String> {
         // In the group, `a)|(b` would be valid.
         let alone = compile(&translate(pattern))?;
         compile(&format!(r"\A(?:{})\z", alone.as_str())).map(Self)
@@ -62,7 +75,42 @@ enum Part {
 }
 
 fn compile(pattern: &str) -> Result<Box<Regex>, String> {
-    Regex::new(pattern).map(Box::new).map_err(|error| error.to_string())
+    build(pattern, AUTOMATON_BYTES_MAX).map(Box::new)
+}
+
+/// Compiles a pattern in the library's syntax. An automaton has at most `bytes_max`, and all together twelve times as much.
+///
+/// # Errors
+/// If the pattern is invalid or too large, or calls a group.
+pub fn compile_within(pattern: &str, bytes_max: usize) -> Result<Regex, String> {
+    refuse_calls(pattern)?;
+    build(pattern, bytes_max)
+}
+
+/// Java has no calls such as `\g<1>`. The library expands them recursively, which can overflow the stack.
+fn refuse_calls(pattern: &str) -> Result<(), String> {
+    if pattern.len() <= PATTERN_BYTES_MAX
+        && Expr::parse_tree(pattern).is_ok_and(|tree| tree.contains_subroutines)
+    {
+        return Err("it calls a group, which Java's syntax does not allow".to_owned());
+    }
+    Ok(())
+}
+
+/// Look-around and back-references need a program, and each of its instructions can be an automaton. The library limits only the
+/// single automaton, so a longer program gets smaller ones.
+fn build(pattern: &str, bytes_max: usize) -> Result<Regex, String> {
+    if pattern.len() <= PATTERN_BYTES_MAX {
+        for size in PROGRAM_SIZES {
+            let share = bytes_max * PROGRAM_SIZES[0] / size;
+            match RegexBuilder::new(pattern).max_prog_size(size).delegate_size_limit(share).build()
+            {
+                Err(Error::CompileError(it)) if matches!(*it, CompileError::PatternTooComplex) => {}
+                result => return result.map_err(|error| error.to_string()),
+            }
+        }
+    }
+    Err("the expression is too large".to_owned())
 }
 
 /// Rewrites the escapes that mean something else in Java, where classes such as `\w` have only ASCII characters.
@@ -199,4 +247,44 @@ pub(crate) fn split_at_slash(text: &str) -> Option<(&str, &str)> {
         is_escaped = c == '\\' && !is_escaped;
         is_end
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const RECURSIVE: &str = r"(a\g<1>?\g<1>?\g<1>?)";
+
+    fn numbered(count: usize, piece: impl Fn(usize) -> String) -> String {
+        (1..=count).map(piece).collect()
+    }
+
+    #[test]
+    fn patterns_that_would_expand_without_limit_are_refused() {
+        for pattern in [
+            RECURSIVE.to_owned(),
+            numbered(3_000, |n| format!(r"(\g<{}>)", n + 1)) + "(a)",
+            numbered(300, |n| format!(r"(?=(?:\pL|ab){{1,20}}{n})")),
+            "a".repeat(PATTERN_BYTES_MAX + 1),
+        ] {
+            assert!(WholePattern::new(&pattern).is_err(), "{pattern:.80}");
+        }
+    }
+
+    #[test]
+    fn rules_for_certificates_may_call_groups_within_the_limit() {
+        assert_eq!(WholePattern::allowing_calls(r"(a|b)\g<1>").unwrap().matches("ab"), Ok(true));
+        assert!(WholePattern::allowing_calls(RECURSIVE).is_err());
+        assert!(Replacement::new(RECURSIVE, "").is_err());
+    }
+
+    #[test]
+    fn long_lists_of_names_are_accepted() {
+        let names = numbered(1_000, |n| format!("|shop.orders-{n}.*"));
+        for pattern in [format!("a{names}"), format!("(?!__)(?:a{names})")] {
+            let pattern = WholePattern::new(&pattern).unwrap();
+            assert_eq!(pattern.matches("shop.orders-1000-dlq"), Ok(true));
+            assert_eq!(pattern.matches("shop.orders-0"), Ok(false));
+        }
+    }
 }

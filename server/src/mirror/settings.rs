@@ -14,7 +14,7 @@ use millrace_engine::boot::SharedRate;
 use millrace_io::Env;
 use millrace_metadata::configs::ConfigMap;
 use millrace_metadata::mirrors::COMPACTION_SETTINGS;
-use millrace_security::java_regex::WholePattern;
+use millrace_security::java_regex::{PATTERN_BYTES_MAX, WholePattern};
 
 use super::files;
 use crate::cluster::connection::HostPort;
@@ -132,6 +132,10 @@ fn pattern(rest: &mut ClientProperties, name: &str, default: &str) -> Result<Who
 
 /// Compiles regular expressions with commas between them. A comma in braces is part of a repetition.
 pub(crate) fn name_pattern(list: &str) -> Result<WholePattern, String> {
+    // A request can have a longer one, which would multiply in size before it is refused.
+    if list.len() > PATTERN_BYTES_MAX {
+        return Err("the regular expression is too long".to_owned());
+    }
     let mut is_in_braces = false;
     let items = list.split(|it| {
         is_in_braces = it == '{' || (is_in_braces && it != '}');

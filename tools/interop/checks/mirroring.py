@@ -127,6 +127,7 @@ def failover(context: Context) -> None:
         mirror.start()
         partial = begin_transaction(source, "partial", ["orders", "bills"])
         mirror.await_copy("bills", "read_uncommitted")
+        mirror.expect_refusal("calls a group", "--describe", "--topics", r"(a\g<1>?\g<1>?\g<1>?)")
         mirror.command("--pause", "--topics", "bills")
         confluent.until(lambda: "PAUSED" in {it["state"] for it in mirror.describe()["partitions"]}, "not all brokers pause")
         partial.commit_transaction()

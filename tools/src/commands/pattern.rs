@@ -1,6 +1,7 @@
 //! Regular expressions in Java's syntax.
 
 use fancy_regex::Regex;
+use millrace_security::java_regex::{AUTOMATON_BYTES_MAX, compile_within};
 
 use super::error::{CommandError, invalid};
 
@@ -35,7 +36,7 @@ impl TopicPattern {
 }
 
 pub(super) fn compile(pattern: &str) -> Result<Regex, CommandError> {
-    Regex::new(&translate(pattern))
+    compile_within(&translate(pattern), AUTOMATON_BYTES_MAX)
         .or_else(|error| invalid(format!("{pattern} is an invalid regex: {error}")))
 }
 
@@ -118,7 +119,7 @@ mod tests {
                 "{pattern}"
             );
         }
-        for pattern in ["a)|(b", "*", "a\\", "[a"] {
+        for pattern in ["a)|(b", "*", "a\\", "[a", r"(a\g<1>?\g<1>?\g<1>?)"] {
             assert!(whole_name(pattern).is_err(), "{pattern}");
         }
     }

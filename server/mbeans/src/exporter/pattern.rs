@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use fancy_regex::{Expr, Regex, RegexBuilder};
-use millrace_security::java_regex::translate;
+use fancy_regex::{Expr, Regex};
+use millrace_security::java_regex::{compile_within, translate};
 
 const COMPILED_BYTES_MAX: usize = 1 << 20;
 const SHAPES_MAX: usize = 256;
@@ -29,9 +29,7 @@ impl Pattern {
     pub fn new(source: &str) -> Result<Self, String> {
         let source = translate(source);
         let tree = Expr::parse_tree(&source).map_err(|error| error.to_string())?;
-        let regex = RegexBuilder::new(&format!("^.*(?:{source}).*$"))
-            .delegate_size_limit(COMPILED_BYTES_MAX)
-            .build();
+        let regex = compile_within(&format!("^.*(?:{source}).*$"), COMPILED_BYTES_MAX);
         let mut required = vec![Vec::new()];
         collect_required(&tree.expr, &mut required);
         // What follows the colon depends on the value.

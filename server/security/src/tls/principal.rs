@@ -83,7 +83,7 @@ fn parse_rule(text: &str) -> Result<(Rule, &str), String> {
         let (replacement, rest) = split_at_slash(rest).ok_or(FORM)?;
         let (change_case, rest) = case_flag(rest);
         let replacement = Replacement::new(pattern, replacement)?;
-        (Rule::Replace(WholePattern::new(pattern)?, replacement, change_case), rest)
+        (Rule::Replace(WholePattern::allowing_calls(pattern)?, replacement, change_case), rest)
     };
     let rest = rest.trim_ascii_start();
     if rest.is_empty() || rest.starts_with(',') { Ok((rule, rest)) } else { Err(FORM.to_owned()) }

@@ -1,13 +1,13 @@
 //! Regular expressions and replacements in Java's syntax, as Kafka's settings have them.
+//!
+//! As in Java, a match can take very long. Patterns from clients therefore need `NamePattern`.
 
-use fancy_regex::{Captures, CompileError, Error, Expr, Regex, RegexBuilder};
+use fancy_regex::{Captures, Expr, Regex, RegexBuilder};
 
 /// The usual limit for [`compile_within`], which is the library's limit for one automaton.
 pub const AUTOMATON_BYTES_MAX: usize = 10 << 20;
-/// The longest pattern, also after its translation.
-pub const PATTERN_BYTES_MAX: usize = 256 << 10;
-/// The sizes of a backtracking program that are tried, in instructions.
-const PROGRAM_SIZES: [usize; 4] = [12, 48, 384, 8_192];
+/// The limit for a backtracking program. A list of thousands of names fits.
+const INSTRUCTIONS_MAX: usize = 1 << 17;
 
 /// Syntax with the characters that it matches here, but not in Java.
 const DOUBTFUL: [(&str, &[char]); 2] =
@@ -78,7 +78,7 @@ fn compile(pattern: &str) -> Result<Box<Regex>, String> {
     build(pattern, AUTOMATON_BYTES_MAX).map(Box::new)
 }
 
-/// Compiles a pattern in the library's syntax. An automaton has at most `bytes_max`, and all together twelve times as much.
+/// Compiles a pattern in the library's syntax. Each of its automata has at most `bytes_max`.
 ///
 /// # Errors
 /// If the pattern is invalid or too large, or calls a group.
@@ -89,28 +89,16 @@ pub fn compile_within(pattern: &str, bytes_max: usize) -> Result<Regex, String> 
 
 /// Java has no calls such as `\g<1>`. The library expands them recursively, which can overflow the stack.
 fn refuse_calls(pattern: &str) -> Result<(), String> {
-    if pattern.len() <= PATTERN_BYTES_MAX
-        && Expr::parse_tree(pattern).is_ok_and(|tree| tree.contains_subroutines)
-    {
+    if Expr::parse_tree(pattern).is_ok_and(|tree| tree.contains_subroutines) {
         return Err("it calls a group, which Java's syntax does not allow".to_owned());
     }
     Ok(())
 }
 
-/// Look-around and back-references need a program, and each of its instructions can be an automaton. The library limits only the
-/// single automaton, so a longer program gets smaller ones.
 fn build(pattern: &str, bytes_max: usize) -> Result<Regex, String> {
-    if pattern.len() <= PATTERN_BYTES_MAX {
-        for size in PROGRAM_SIZES {
-            let share = bytes_max * PROGRAM_SIZES[0] / size;
-            match RegexBuilder::new(pattern).max_prog_size(size).delegate_size_limit(share).build()
-            {
-                Err(Error::CompileError(it)) if matches!(*it, CompileError::PatternTooComplex) => {}
-                result => return result.map_err(|error| error.to_string()),
-            }
-        }
-    }
-    Err("the expression is too large".to_owned())
+    let mut builder = RegexBuilder::new(pattern);
+    builder.max_prog_size(INSTRUCTIONS_MAX).delegate_size_limit(bytes_max);
+    builder.build().map_err(|error| error.to_string())
 }
 
 /// Rewrites the escapes that mean something else in Java, where classes such as `\w` have only ASCII characters.
@@ -260,14 +248,10 @@ mod tests {
     }
 
     #[test]
-    fn patterns_that_would_expand_without_limit_are_refused() {
-        for pattern in [
-            RECURSIVE.to_owned(),
-            numbered(3_000, |n| format!(r"(\g<{}>)", n + 1)) + "(a)",
-            numbered(300, |n| format!(r"(?=(?:\pL|ab){{1,20}}{n})")),
-            "a".repeat(PATTERN_BYTES_MAX + 1),
-        ] {
-            assert!(WholePattern::new(&pattern).is_err(), "{pattern:.80}");
+    fn calls_of_groups_are_refused() {
+        let chain = numbered(3_000, |n| format!(r"(\g<{}>)", n + 1)) + "(a)";
+        for pattern in [RECURSIVE, &chain, "(?<n>a)(?P>n)"] {
+            assert!(WholePattern::new(pattern).is_err_and(|it| it.contains("calls a group")));
         }
     }
 
@@ -280,8 +264,10 @@ mod tests {
 
     #[test]
     fn long_lists_of_names_are_accepted() {
-        let names = numbered(1_000, |n| format!("|shop.orders-{n}.*"));
-        for pattern in [format!("a{names}"), format!("(?!__)(?:a{names})")] {
+        let names = numbered(2_000, |n| format!("|shop.orders-{n}.*"));
+        let others = numbered(300, |n| format!("|shop.orders-0{n}.*"));
+        for pattern in [format!("a{names}"), format!("(?!(?:shop.orders-0{others})$)shop.*{names}")]
+        {
             let pattern = WholePattern::new(&pattern).unwrap();
             assert_eq!(pattern.matches("shop.orders-1000-dlq"), Ok(true));
             assert_eq!(pattern.matches("shop.orders-0"), Ok(false));

@@ -11,10 +11,10 @@ use millrace_client::security::Security;
 use millrace_config::cluster::NodeSecurity;
 use millrace_config::listeners::{SecurityProtocol, parse_address};
 use millrace_engine::boot::SharedRate;
+use millrace_formats::text::pattern::NamePattern;
 use millrace_io::Env;
 use millrace_metadata::configs::ConfigMap;
 use millrace_metadata::mirrors::COMPACTION_SETTINGS;
-use millrace_security::java_regex::{PATTERN_BYTES_MAX, WholePattern};
 
 use super::files;
 use crate::cluster::connection::HostPort;
@@ -36,10 +36,10 @@ pub(crate) struct MirrorSettings {
     pub replication_factor: Option<u64>,
     pub copies_acls: bool,
     pub checks_tombstones: bool,
-    pub excluded_topics: WholePattern,
-    pub excluded_settings: WholePattern,
-    groups: WholePattern,
-    excluded_groups: WholePattern,
+    pub excluded_topics: NamePattern,
+    pub excluded_settings: NamePattern,
+    groups: NamePattern,
+    excluded_groups: NamePattern,
 }
 
 impl MirrorSettings {
@@ -79,7 +79,7 @@ impl MirrorSettings {
             groups: pattern(&mut rest, "mirror.groups.include", "(?s).*")?,
             excluded_groups: pattern(&mut rest, "mirror.groups.exclude", "")?,
         };
-        let is_excluded = |name: &&str| settings.excluded_settings.matches(name) == Ok(true);
+        let is_excluded = |name: &&str| settings.excluded_settings.matches(name);
         if let Some(name) = COMPACTION_SETTINGS.into_iter().find(is_excluded) {
             return Err(format!("mirror.topic.properties.exclude must not match {name}").into());
         }
@@ -88,9 +88,8 @@ impl MirrorSettings {
         Ok(settings)
     }
 
-    /// In doubt, a group is copied.
     pub fn copies_group(&self, name: &str) -> bool {
-        self.groups.matches(name) != Ok(false) && self.excluded_groups.matches(name) != Ok(true)
+        self.groups.matches(name) && !self.excluded_groups.matches(name)
     }
 }
 
@@ -125,22 +124,46 @@ fn number(
     Ok(value)
 }
 
-fn pattern(rest: &mut ClientProperties, name: &str, default: &str) -> Result<WholePattern, String> {
+fn pattern(rest: &mut ClientProperties, name: &str, default: &str) -> Result<NamePattern, String> {
     name_pattern(rest.take_name(name).as_deref().unwrap_or(default))
         .map_err(|error| format!("{name}: {error}"))
 }
 
 /// Compiles regular expressions with commas between them. A comma in braces is part of a repetition.
-pub(crate) fn name_pattern(list: &str) -> Result<WholePattern, String> {
-    // A request can have a longer one, which would multiply in size before it is refused.
-    if list.len() > PATTERN_BYTES_MAX {
-        return Err("the regular expression is too long".to_owned());
-    }
+///
+/// They come from clients, so they have the syntax of RE2. With that of Java, one match could stop a shard for hours.
+pub(crate) fn name_pattern(list: &str) -> Result<NamePattern, String> {
     let mut is_in_braces = false;
     let items = list.split(|it| {
         is_in_braces = it == '{' || (is_in_braces && it != '}');
         it == ',' && !is_in_braces
     });
-    WholePattern::new(&items.map(str::trim).collect::<Vec<_>>().join("|"))
-        .map_err(|error| format!("invalid regular expression: {error}"))
+    let alternatives: String = items.flat_map(|item| ["|", item.trim()]).skip(1).collect();
+    NamePattern::compile(&alternatives).map_err(|error| {
+        format!("invalid regular expression: {error} (the syntax is RE2's, without look-around)")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pattern_is_a_list_of_expressions_for_whole_names() {
+        let pattern = name_pattern(r"a{1,2} , \Qb.\E\d+").unwrap();
+        let matches = ["aa", "b.1", "aaa", "bx1", ""].map(|it| pattern.matches(it));
+        assert_eq!(matches, [true, true, false, false, false]);
+    }
+
+    #[test]
+    fn patterns_that_could_stop_a_shard_are_refused() {
+        for list in [
+            r"(a\g<1>?\g<1>?\g<1>?)",
+            r"()(?:\1{1000000}){1000000}.*",
+            "(?:(?=.).|.)*(?=!)",
+            &"a,".repeat(100_000),
+        ] {
+            assert!(name_pattern(list).is_err(), "{list:.40}");
+        }
+    }
 }

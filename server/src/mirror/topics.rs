@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use millrace_client::partition::NamedPartition;
 use millrace_formats::codec::Str;
+use millrace_formats::text::pattern::NamePattern;
 use millrace_formats::types::TopicId;
 use millrace_metadata::configs::{ConfigMap, ResourceKind};
 use millrace_metadata::controller::mirror_change::{ChangedSetting, ChangedTopic};
@@ -11,7 +12,6 @@ use millrace_metadata::controller::topic_name;
 use millrace_metadata::mirrors::MirroredTopic;
 use millrace_metadata::record::AccessControlEntry;
 use millrace_metadata::{MetadataImage, acl, topic_config};
-use millrace_security::java_regex::WholePattern;
 
 use super::settings::MirrorSettings;
 use super::source::{EARLIEST, Source, SourceView, check};
@@ -54,19 +54,19 @@ pub(crate) struct Differences {
 /// The topics of the source that a pattern selects.
 pub(crate) fn select<'a>(
     view: &'a SourceView,
-    pattern: &WholePattern,
+    pattern: &NamePattern,
     settings: &MirrorSettings,
-) -> Result<Vec<&'a str>, String> {
+) -> Vec<&'a str> {
     let mut names = Vec::new();
     for (name, topic) in &view.topics {
         let is_ordinary = !topic.is_internal
             && topic_name::check(name).is_ok()
             && !topic_name::is_of_broker(name);
-        if is_ordinary && pattern.matches(name)? && !settings.excluded_topics.matches(name)? {
+        if is_ordinary && pattern.matches(name) && !settings.excluded_topics.matches(name) {
             names.push(name.as_str());
         }
     }
-    Ok(names)
+    names
 }
 
 /// Compares topics that `view` has.
@@ -167,7 +167,7 @@ fn changed_settings(
 ) -> Vec<ChangedSetting> {
     let follows = |name: &str| {
         !OF_CLUSTER.iter().any(|it| name.starts_with(it))
-            && settings.excluded_settings.matches(name) != Ok(true)
+            && !settings.excluded_settings.matches(name)
     };
     let removable =
         ours.keys().map(String::as_str).filter(|name| follows(name) && !PINNED.contains(name));

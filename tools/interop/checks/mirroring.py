@@ -127,7 +127,8 @@ def failover(context: Context) -> None:
         mirror.start()
         partial = begin_transaction(source, "partial", ["orders", "bills"])
         mirror.await_copy("bills", "read_uncommitted")
-        mirror.expect_refusal("calls a group", "--describe", "--topics", r"(a\g<1>?\g<1>?\g<1>?)")
+        for harmful in (r"(a\g<1>?\g<1>?\g<1>?)", r"()(?:\1{1000000}){1000000}.*"):
+            mirror.expect_refusal("invalid regular expression", "--describe", "--topics", harmful)
         mirror.command("--pause", "--topics", "bills")
         confluent.until(lambda: "PAUSED" in {it["state"] for it in mirror.describe()["partitions"]}, "not all brokers pause")
         partial.commit_transaction()

@@ -3,7 +3,8 @@
 use std::rc::Rc;
 
 use millrace_formats::codec::Str;
-use millrace_io::event::race;
+use millrace_formats::text::pattern::NamePattern;
+use millrace_io::event::{race, yield_now};
 use millrace_metadata::controller::mirror_change::{ChangeMirror, ChangedTopic};
 use millrace_metadata::mirrors::{Mark, Mirror, MirroredTopic};
 
@@ -15,7 +16,7 @@ use crate::api::api_error::ApiError;
 use crate::api::authorization::{Operation, Resource};
 use crate::api::share::concurrent::detached;
 use crate::api::{Broker, RequestContext, tell_shard};
-use crate::limits::{METADATA_CHECK_INTERVAL_MS, METADATA_WAIT_MS};
+use crate::limits::{METADATA_CHECK_INTERVAL_MS, METADATA_WAIT_MS, PATTERN_COST_PER_YIELD};
 use crate::mirror::settings::name_pattern;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::{
@@ -62,13 +63,31 @@ async fn describe(broker: &Rc<Broker>, request: &Request) -> Result<Response, Ap
     let mut mirrors = report::describe(broker, &request.mirror).await;
     if let Some(pattern) = &request.pattern {
         let pattern = name_pattern(pattern).map_err(invalid)?;
-        let is_selected = |topic: &str| pattern.matches(topic) != Ok(false);
         for mirror in &mut mirrors {
-            mirror.topics.retain(|it| is_selected(&it.name));
-            mirror.problems.retain(|it| topic_of_problem(it).is_none_or(is_selected));
+            retain_matching(&mut mirror.topics, &pattern, |it| Some(&it.name)).await;
+            retain_matching(&mut mirror.problems, &pattern, |it| topic_of_problem(it)).await;
         }
     }
     Ok(Response { mirrors, ..Response::default() })
+}
+
+/// Removes the items whose topic does not match. Other requests get turns meanwhile.
+async fn retain_matching<T>(
+    items: &mut Vec<T>,
+    pattern: &NamePattern,
+    topic_of: impl Fn(&T) -> Option<&str>,
+) {
+    let mut cost = 0;
+    for item in std::mem::take(items) {
+        cost += topic_of(&item).map_or(0, |topic| pattern.cost(topic));
+        if cost >= PATTERN_COST_PER_YIELD {
+            cost = 0;
+            yield_now().await;
+        }
+        if topic_of(&item).is_none_or(|topic| pattern.matches(topic)) {
+            items.push(item);
+        }
+    }
 }
 
 /// Brokers and controllers begin the problem of a single topic with "cannot mirror topic NAME:".
@@ -141,7 +160,7 @@ async fn prepare(broker: &Broker, request: &Request) -> Result<Prepared, String>
         (request.pattern.as_deref().map(name_pattern).transpose()?, Vec::new());
     let mut has_match = false;
     for link in MirroredTopic::of_mirror(&image.configs, &request.mirror) {
-        let is_selected = pattern.as_ref().map_or(Ok(true), |it| it.matches(link.name))?;
+        let is_selected = pattern.as_ref().is_none_or(|it| it.matches(link.name));
         let partitions = image.topics.by_name(link.name).into_iter().flat_map(|it| &it.partitions);
         let has_failed =
             || partitions.map(|it| it.index).any(|index| link.has(Mark::Failure, index));

@@ -74,7 +74,7 @@ pub(super) async fn add_topics(
     let pattern = name_pattern(request.pattern.as_ref().ok_or("name the topics")?)?;
     let source = source_with(broker, mirror.settings(), Some(mirror.source_id())).await?;
     let (view, image) = (source.view(None).await?, broker.image());
-    let mut names = topics::select(&view, &pattern, &source.settings)?;
+    let mut names = topics::select(&view, &pattern, &source.settings);
     if names.is_empty() {
         return Err(
             "the pattern matches no topic that the user may describe in the source".to_owned()

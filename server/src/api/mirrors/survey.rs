@@ -184,7 +184,7 @@ async fn follow(broker: &Broker, runner: &Runner, source: &Source) -> Result<Vec
     }
     let is_paused = !mirror.adds_topics() && links().any(|it| it.state() == MirrorState::Paused);
     for pattern in mirror.patterns().filter(|_| !is_paused) {
-        for topic in topics::select(&view, &name_pattern(pattern)?, &source.settings)? {
+        for topic in topics::select(&view, &name_pattern(pattern)?, &source.settings) {
             let is_new = image.topics.id_of(topic).is_none();
             if is_new && !mirror.adds_topics() {
                 problems.push(format!("cannot mirror topic {topic}: new topics are paused, so run --resume without --topics"));

@@ -60,7 +60,7 @@ pub(super) struct MirrorsArgs {
     /// A properties file with the client settings for the source, and the settings mirror.*.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["start", "pause", "resume", "stop", "recover", "delete", "list", "describe"])]
     mirror_config: Option<PathBuf>,
-    /// Regular expressions for whole names of topics, with commas between them. The default is all topics of the mirror.
+    /// Regular expressions in the syntax of RE2 for whole names of topics, with commas between them. The default is all topics of the mirror.
     #[arg(long, value_name = "PATTERN", conflicts_with_all = ["create", "alter", "delete", "list"])]
     topics: Option<String>,
     /// With --start: continue the local topics that the source has mirrored until a switch or a failover.

@@ -32,6 +32,7 @@ mod mirror;
 #[cfg_attr(doc, doc(hidden))]
 pub mod net;
 mod pacer;
+mod patterns;
 mod remote_reads;
 mod repeated_warnings;
 mod stages;

@@ -261,9 +261,6 @@ pub const QUORUM_CHECK_INTERVAL_MS: u64 = 100;
 /// Transactions of one AddPartitionsToTxn request that are passed to their coordinators at the same time.
 pub const CONCURRENT_TRANSACTION_CALLS_MAX: usize = 1_024;
 
-/// How much work a request spends on a regular expression before other requests get a turn, in the units of `NamePattern::cost`.
-pub const PATTERN_COST_PER_YIELD: usize = 200_000;
-
 const _: () = assert!(DIRECT_RECEIVE_BYTES <= FRAME_INITIAL_BYTES);
 const _: () = assert!(FRAME_GROWTH_FACTOR >= 2);
 

@@ -2,8 +2,6 @@
 //!
 //! Joins a consumer group (KIP-848), keeps the membership alive, exchanges assignments, and leaves. From version 1, the member
 //! chooses its id (KIP-1082) and can subscribe by regular expression.
-//!
-//! An expression comes from a client and can be expensive, so it is compiled and matched on the shard's helper thread.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,18 +11,14 @@ use millrace_coordinators::group::consumer::call::{ConsumerHeartbeatCall, Resolv
 use millrace_coordinators::group::epochs::{JOIN_EPOCH, STATIC_LEAVE_EPOCH};
 use millrace_formats::text::pattern::NamePattern;
 use millrace_formats::types::Uuid;
-use millrace_metadata::topics::Topics;
 
 use super::api_error::{ApiError, shortened};
 use super::authorization::{Operation, Resource};
 use super::epoch_groups::{self, CONSUMER, HeartbeatFields, check_rules};
 use super::{Broker, RequestContext};
-use crate::fanout;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
-
-/// How much matching one job does, in the unit of [`NamePattern::cost`]. Other jobs of the helper thread run in between.
-const JOB_COST_MAX: usize = 2_000_000;
+use crate::{fanout, patterns};
 
 pub(super) async fn handle(
     broker: &Broker,
@@ -144,10 +138,8 @@ fn heartbeat_call(
     }
 }
 
-async fn compile(broker: &Broker, expression: &str) -> Result<NamePattern, ApiError> {
-    let owned = expression.to_owned();
-    let compiled =
-        broker.client.env().compute_for_client(move || NamePattern::compile(&owned)).await;
+async fn compile(broker: &Broker, expression: &str) -> Result<Arc<NamePattern>, ApiError> {
+    let compiled = patterns::compile(broker.client.env(), expression.to_owned()).await;
     // The client tries again if the helper thread cannot run.
     compiled.ok().ok_or(ErrorCode::CoordinatorLoadInProgress)?.map_err(|error| {
         let (expression, error) = (shortened(expression), shortened(&error.to_string()));
@@ -170,10 +162,13 @@ async fn resolve_patterns(
     let mut patterns = Vec::with_capacity(expressions.len());
     for expression in expressions {
         let mut topics = match compile(broker, &expression).await {
-            Ok(pattern) => match matching_topics(broker, pattern, &image.topics).await {
-                Some(topics) => topics,
-                None => return,
-            },
+            Ok(pattern) => {
+                let names = image.topics.iter().map(|topic| &*topic.name);
+                match patterns::matching(broker.client.env(), &pattern, names).await {
+                    Ok(topics) => topics,
+                    Err(_) => return,
+                }
+            }
             Err(error) if error.code == ErrorCode::InvalidRegularExpression.code() => {
                 let problem = error.message.as_deref();
                 tracing::warn!(group = group_id, problem, "a stored subscription matches no topic");
@@ -191,32 +186,4 @@ async fn resolve_patterns(
     if let Err(error) = fanout::call_group(&broker.client, group_id, call).await {
         tracing::debug!(group = group_id, %error, "cannot store the topics of a subscription");
     }
-}
-
-/// Returns none if the helper thread cannot run.
-async fn matching_topics(
-    broker: &Broker,
-    pattern: NamePattern,
-    topics: &Arc<Topics>,
-) -> Option<BTreeSet<String>> {
-    let (pattern, mut all) = (Arc::new(pattern), BTreeSet::new());
-    let mut next = Some(Arc::<str>::from(""));
-    while let Some(first) = next {
-        let (pattern, topics) = (Arc::clone(&pattern), Arc::clone(topics));
-        let job = move || {
-            let (mut matching, mut cost) = (Vec::new(), 0);
-            for topic in topics.iter_from(&first) {
-                if cost > JOB_COST_MAX {
-                    return (matching, Some(Arc::clone(&topic.name)));
-                }
-                cost += pattern.cost(&topic.name);
-                matching.extend(pattern.matches(&topic.name).then(|| topic.name.to_string()));
-            }
-            (matching, None)
-        };
-        let (matching, rest) = broker.client.env().compute_for_client(job).await.ok()?;
-        all.extend(matching);
-        next = rest;
-    }
-    Some(all)
 }

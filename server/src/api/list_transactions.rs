@@ -8,15 +8,13 @@ use millrace_coordinators::transaction::TransactionState;
 use millrace_coordinators::transaction::call::ListTransactions;
 use millrace_engine::shard::call::CoordinatorError;
 use millrace_formats::codec::Str;
-use millrace_formats::text::pattern::NamePattern;
 use millrace_formats::types::TopicPartition;
-use millrace_io::event::yield_now;
 use millrace_metadata::controller::topic_name::TRANSACTION_STATE;
 
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
 use crate::error_mapping::ToErrorCode;
-use crate::limits::PATTERN_COST_PER_YIELD;
+use crate::patterns;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::list_transactions::ListTransactionsResponseTransaction;
 use crate::protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
@@ -52,9 +50,16 @@ async fn list(
     context: &RequestContext,
     request: &ListTransactionsRequest,
 ) -> Result<Vec<ListTransactionsResponseTransaction>, ErrorCode> {
-    let expression = request.transactional_id_pattern.as_deref().filter(|text| !text.is_empty());
-    let pattern = expression.map(NamePattern::compile).transpose();
-    let pattern = pattern.map_err(|_| ErrorCode::InvalidRegularExpression)?;
+    let env = broker.client.env();
+    // The client tries again if the helper thread cannot run.
+    let try_again = |_| ErrorCode::CoordinatorLoadInProgress;
+    let pattern = match request.transactional_id_pattern.as_deref() {
+        None | Some("") => None,
+        Some(expression) => {
+            let compiled = patterns::compile(env, expression.to_owned()).await;
+            Some(compiled.map_err(try_again)?.map_err(|_| ErrorCode::InvalidRegularExpression)?)
+        }
+    };
     let (states, producer_ids) = (&request.state_filters, &request.producer_id_filters);
     let filter = ListTransactions {
         states: (!states.is_empty())
@@ -65,7 +70,7 @@ async fn list(
     };
     let image = broker.image();
     let Some(topic) = image.topics.by_name(TRANSACTION_STATE) else { return Ok(Vec::new()) };
-    let (mut listed, mut cost) = (Vec::new(), 0);
+    let mut listed = Vec::new();
     for (partition, _) in (0..).zip(0..topic.partitions.len()) {
         let partition = TopicPartition { topic_id: topic.id, partition };
         let found = match broker.client.call_transaction(partition, filter.clone()).await {
@@ -74,14 +79,7 @@ async fn list(
         };
         for transaction in found {
             let id = &*transaction.transactional_id;
-            cost += pattern.as_ref().map_or(0, |pattern| pattern.cost(id));
-            if cost >= PATTERN_COST_PER_YIELD {
-                cost = 0;
-                yield_now().await;
-            }
-            if broker.is_authorized(context, Operation::Describe, Resource::TransactionalId(id))
-                && pattern.as_ref().is_none_or(|pattern| pattern.matches(id))
-            {
+            if broker.is_authorized(context, Operation::Describe, Resource::TransactionalId(id)) {
                 listed.push(ListTransactionsResponseTransaction {
                     transactional_id: id.to_owned().into(),
                     producer_id: transaction.producer_id,
@@ -89,6 +87,11 @@ async fn list(
                 });
             }
         }
+    }
+    if let Some(pattern) = pattern {
+        let ids = listed.iter().map(|it| it.transactional_id.as_str());
+        let matching = patterns::matching(env, &pattern, ids).await.map_err(try_again)?;
+        listed.retain(|it| matching.contains(it.transactional_id.as_str()));
     }
     Ok(listed)
 }

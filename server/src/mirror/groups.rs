@@ -1,11 +1,13 @@
 //! Reads the offsets of the source's groups.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 
 use millrace_coordinators::group::call::OffsetCommitPartition;
 use millrace_formats::codec::Str;
 use millrace_formats::types::Offset;
 
+use super::selection;
 use super::source::{Source, check};
 use crate::cluster::connection::NodeConnection;
 use crate::protocol::ErrorCode;
@@ -22,6 +24,15 @@ pub(crate) struct SourceGroup {
     pub is_active: Cell<bool>,
 }
 
+/// Those of `names` that the mirror copies.
+pub(super) async fn copied<'a>(
+    source: &Source,
+    names: impl Iterator<Item = &'a str>,
+) -> Result<BTreeSet<String>, String> {
+    let Source { env, settings, .. } = source;
+    selection::matching_except(env, &settings.groups, &settings.excluded_groups, names).await
+}
+
 /// The groups that one broker coordinates, and that the mirror copies.
 pub(crate) async fn list(
     source: &Source,
@@ -29,8 +40,8 @@ pub(crate) async fn list(
 ) -> Result<Vec<SourceGroup>, String> {
     let response = source.call(coordinator, &ListGroupsRequest::default()).await?;
     check(|| "the list of its groups".to_owned(), response.error_code)?;
-    let copied =
-        response.groups.into_iter().filter(|it| source.settings.copies_group(&it.group_id));
+    let names = copied(source, response.groups.iter().map(|it| it.group_id.as_str())).await?;
+    let copied = response.groups.into_iter().filter(|it| names.contains(it.group_id.as_str()));
     let groups = copied.map(|group| SourceGroup {
         name: group.group_id.into(),
         is_share: group.protocol_type == "share",

@@ -7,6 +7,7 @@ mod fetcher;
 mod files;
 pub(crate) mod groups;
 pub(crate) mod plan;
+pub(crate) mod selection;
 pub(crate) mod settings;
 pub(crate) mod shard;
 pub(crate) mod source;

@@ -16,7 +16,7 @@ use millrace_io::Env;
 use millrace_metadata::configs::ConfigMap;
 use millrace_metadata::mirrors::COMPACTION_SETTINGS;
 
-use super::files;
+use super::{files, selection};
 use crate::cluster::connection::HostPort;
 use crate::tls::{Reloading, Role, TlsSettings};
 
@@ -36,10 +36,10 @@ pub(crate) struct MirrorSettings {
     pub replication_factor: Option<u64>,
     pub copies_acls: bool,
     pub checks_tombstones: bool,
-    pub excluded_topics: NamePattern,
-    pub excluded_settings: NamePattern,
-    groups: NamePattern,
-    excluded_groups: NamePattern,
+    pub excluded_topics: Arc<NamePattern>,
+    pub excluded_settings: Arc<NamePattern>,
+    pub groups: Arc<NamePattern>,
+    pub excluded_groups: Arc<NamePattern>,
 }
 
 impl MirrorSettings {
@@ -87,10 +87,6 @@ impl MirrorSettings {
         rest.refuse_remaining()?;
         Ok(settings)
     }
-
-    pub fn copies_group(&self, name: &str) -> bool {
-        self.groups.matches(name) && !self.excluded_groups.matches(name)
-    }
 }
 
 fn security(
@@ -124,46 +120,11 @@ fn number(
     Ok(value)
 }
 
-fn pattern(rest: &mut ClientProperties, name: &str, default: &str) -> Result<NamePattern, String> {
-    name_pattern(rest.take_name(name).as_deref().unwrap_or(default))
+fn pattern(
+    rest: &mut ClientProperties,
+    name: &str,
+    default: &str,
+) -> Result<Arc<NamePattern>, String> {
+    selection::compile_here(rest.take_name(name).as_deref().unwrap_or(default))
         .map_err(|error| format!("{name}: {error}"))
-}
-
-/// Compiles regular expressions with commas between them. A comma in braces is part of a repetition.
-///
-/// They come from clients, so they have the syntax of RE2. With that of Java, one match could stop a shard for hours.
-pub(crate) fn name_pattern(list: &str) -> Result<NamePattern, String> {
-    let mut is_in_braces = false;
-    let items = list.split(|it| {
-        is_in_braces = it == '{' || (is_in_braces && it != '}');
-        it == ',' && !is_in_braces
-    });
-    let alternatives: String = items.flat_map(|item| ["|", item.trim()]).skip(1).collect();
-    NamePattern::compile(&alternatives).map_err(|error| {
-        format!("invalid regular expression: {error} (the syntax is RE2's, without look-around)")
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_pattern_is_a_list_of_expressions_for_whole_names() {
-        let pattern = name_pattern(r"a{1,2} , \Qb.\E\d+").unwrap();
-        let matches = ["aa", "b.1", "aaa", "bx1", ""].map(|it| pattern.matches(it));
-        assert_eq!(matches, [true, true, false, false, false]);
-    }
-
-    #[test]
-    fn patterns_that_could_stop_a_shard_are_refused() {
-        for list in [
-            r"(a\g<1>?\g<1>?\g<1>?)",
-            r"()(?:\1{1000000}){1000000}.*",
-            "(?:(?=.).|.)*(?=!)",
-            &"a,".repeat(100_000),
-        ] {
-            assert!(name_pattern(list).is_err(), "{list:.40}");
-        }
-    }
 }

@@ -117,7 +117,7 @@ pub(crate) fn check(what: impl FnOnce() -> String, code: i16) -> Result<(), Stri
 
 /// A client of the source on one shard.
 pub(crate) struct Source {
-    env: Env,
+    pub env: Env,
     pub settings: Arc<MirrorSettings>,
     /// `None` accepts any cluster.
     cluster_id: Option<String>,

@@ -1,6 +1,7 @@
 //! Finds how local topics and ACLs differ from those of the source.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use millrace_client::partition::NamedPartition;
 use millrace_formats::codec::Str;
@@ -15,6 +16,7 @@ use millrace_metadata::{MetadataImage, acl, topic_config};
 
 use super::settings::MirrorSettings;
 use super::source::{EARLIEST, Source, SourceView, check};
+use super::{groups, selection};
 use crate::protocol::messages::describe_configs::{
     DescribeConfigsRequestResource, DescribeConfigsResponseResource,
 };
@@ -52,21 +54,17 @@ pub(crate) struct Differences {
 }
 
 /// The topics of the source that a pattern selects.
-pub(crate) fn select<'a>(
+pub(crate) async fn select<'a>(
+    source: &Source,
     view: &'a SourceView,
-    pattern: &NamePattern,
-    settings: &MirrorSettings,
-) -> Vec<&'a str> {
-    let mut names = Vec::new();
-    for (name, topic) in &view.topics {
-        let is_ordinary = !topic.is_internal
-            && topic_name::check(name).is_ok()
-            && !topic_name::is_of_broker(name);
-        if is_ordinary && pattern.matches(name) && !settings.excluded_topics.matches(name) {
-            names.push(name.as_str());
-        }
-    }
-    names
+    pattern: &Arc<NamePattern>,
+) -> Result<Vec<&'a str>, String> {
+    let ordinary = view.topics.iter().filter(|(name, topic)| {
+        !topic.is_internal && topic_name::check(name).is_ok() && !topic_name::is_of_broker(name)
+    });
+    let (names, excluded) = (ordinary.map(|it| it.0.as_str()), &source.settings.excluded_topics);
+    let found = selection::matching_except(&source.env, pattern, excluded, names.clone()).await?;
+    Ok(names.filter(|name| found.contains(*name)).collect())
 }
 
 /// Compares topics that `view` has.
@@ -86,13 +84,13 @@ pub(crate) async fn compare(
         };
         let new = names.iter().flat_map(|name| new_partitions(name)).collect();
         let starts = source.offsets(view, new, EARLIEST).await;
+        let excluded = excluded_settings(source, &described, image, names).await?;
         for &name in names {
             let mut compare_one = || {
                 let mut topic = layout(&source.settings, image, &view.topics[name])?;
                 let theirs = settings_in(&described, name)?;
                 let ours = image.configs.get_topic(name).cloned().unwrap_or_default();
-                topic.settings =
-                    changed_settings(&source.settings, theirs, &ours, &mut found.ignored);
+                topic.settings = changed_settings(&excluded, theirs, &ours, &mut found.ignored);
                 for partition in new_partitions(name) {
                     topic
                         .late_starts
@@ -159,16 +157,27 @@ fn layout(
     })
 }
 
+/// The settings that the topics have in either cluster, and that the mirror excludes.
+async fn excluded_settings(
+    source: &Source,
+    described: &[DescribeConfigsResponseResource],
+    image: &MetadataImage,
+    topics: &[&str],
+) -> Result<BTreeSet<String>, String> {
+    let theirs = described.iter().flat_map(|it| &it.configs).map(|it| it.name.as_str());
+    let ours = topics.iter().filter_map(|it| image.configs.get_topic(it)).flat_map(|it| it.keys());
+    let names: BTreeSet<&str> = theirs.chain(ours.map(String::as_str)).collect();
+    selection::matching(&source.env, &source.settings.excluded_settings, names.into_iter()).await
+}
+
 fn changed_settings(
-    settings: &MirrorSettings,
+    excluded: &BTreeSet<String>,
     theirs: &DescribeConfigsResponseResource,
     ours: &ConfigMap,
     ignored: &mut BTreeMap<String, usize>,
 ) -> Vec<ChangedSetting> {
-    let follows = |name: &str| {
-        !OF_CLUSTER.iter().any(|it| name.starts_with(it))
-            && !settings.excluded_settings.matches(name)
-    };
+    let follows =
+        |name: &str| !OF_CLUSTER.iter().any(|it| name.starts_with(it)) && !excluded.contains(name);
     let removable =
         ours.keys().map(String::as_str).filter(|name| follows(name) && !PINNED.contains(name));
     let mut wanted: BTreeMap<&str, Option<&str>> = removable.map(|name| (name, None)).collect();
@@ -218,6 +227,8 @@ pub(crate) async fn acls(
         response.error_code,
     )?;
     let topics = Vec::from_iter(MirroredTopic::of_mirror(&image.configs, mirror).map(|it| it.name));
+    let of_groups = response.resources.iter().filter(|it| it.resource_type == GROUP_ACL);
+    let groups = groups::copied(source, of_groups.map(|it| it.resource_name.as_str())).await?;
     let mut entries = Vec::new();
     for resource in response.resources {
         let (name, is_prefix) =
@@ -226,7 +237,7 @@ pub(crate) async fn acls(
         let applies = match resource.resource_type {
             TOPIC_ACL if is_prefix => next_topic.is_some_and(|topic| topic.starts_with(name)),
             TOPIC_ACL => name == acl::WILDCARD || next_topic == Some(&name),
-            GROUP_ACL => is_prefix || name == acl::WILDCARD || source.settings.copies_group(name),
+            GROUP_ACL => is_prefix || name == acl::WILDCARD || groups.contains(name),
             other => other == TRANSACTIONAL_ID_ACL,
         };
         entries.extend(resource.acls.into_iter().filter(|_| applies).map(|entry| {

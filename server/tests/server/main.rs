@@ -13,6 +13,7 @@ mod controllers;
 mod fetch_counts;
 mod groups;
 mod memory;
+mod patterns;
 mod placement;
 mod promotion;
 mod session;

@@ -1,10 +1,10 @@
 //! MillraceMirror, version 0, on a broker.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use millrace_formats::codec::Str;
-use millrace_formats::text::pattern::NamePattern;
-use millrace_io::event::{race, yield_now};
+use millrace_io::event::race;
 use millrace_metadata::controller::mirror_change::{ChangeMirror, ChangedTopic};
 use millrace_metadata::mirrors::{Mark, Mirror, MirroredTopic};
 
@@ -16,8 +16,8 @@ use crate::api::api_error::ApiError;
 use crate::api::authorization::{Operation, Resource};
 use crate::api::share::concurrent::detached;
 use crate::api::{Broker, RequestContext, tell_shard};
-use crate::limits::{METADATA_CHECK_INTERVAL_MS, METADATA_WAIT_MS, PATTERN_COST_PER_YIELD};
-use crate::mirror::settings::name_pattern;
+use crate::limits::{METADATA_CHECK_INTERVAL_MS, METADATA_WAIT_MS};
+use crate::mirror::selection;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::{
     MillraceMirrorRequest as Request, MillraceMirrorResponse as Response,
@@ -61,33 +61,30 @@ async fn describe(broker: &Rc<Broker>, request: &Request) -> Result<Response, Ap
         survey_soon(broker, request.mirror.clone());
     }
     let mut mirrors = report::describe(broker, &request.mirror).await;
-    if let Some(pattern) = &request.pattern {
-        let pattern = name_pattern(pattern).map_err(invalid)?;
+    let names = mirrors.iter().flat_map(|mirror| {
+        let of_problems = mirror.problems.iter().filter_map(|it| topic_of_problem(it));
+        mirror.topics.iter().map(|it| it.name.as_str()).chain(of_problems)
+    });
+    if let Some(selected) = selected(broker, request, names).await.map_err(invalid)? {
         for mirror in &mut mirrors {
-            retain_matching(&mut mirror.topics, &pattern, |it| Some(&it.name)).await;
-            retain_matching(&mut mirror.problems, &pattern, |it| topic_of_problem(it)).await;
+            mirror.topics.retain(|it| selected.contains(it.name.as_str()));
+            mirror
+                .problems
+                .retain(|it| topic_of_problem(it).is_none_or(|it| selected.contains(it)));
         }
     }
     Ok(Response { mirrors, ..Response::default() })
 }
 
-/// Removes the items whose topic does not match. Other requests get turns meanwhile.
-async fn retain_matching<T>(
-    items: &mut Vec<T>,
-    pattern: &NamePattern,
-    topic_of: impl Fn(&T) -> Option<&str>,
-) {
-    let mut cost = 0;
-    for item in std::mem::take(items) {
-        cost += topic_of(&item).map_or(0, |topic| pattern.cost(topic));
-        if cost >= PATTERN_COST_PER_YIELD {
-            cost = 0;
-            yield_now().await;
-        }
-        if topic_of(&item).is_none_or(|topic| pattern.matches(topic)) {
-            items.push(item);
-        }
-    }
+/// The topics that match the pattern of the request, if it has one.
+async fn selected<'a>(
+    broker: &Broker,
+    request: &Request,
+    topics: impl Iterator<Item = &'a str>,
+) -> Result<Option<BTreeSet<String>>, String> {
+    let Some(list) = &request.pattern else { return Ok(None) };
+    let env = broker.client.env();
+    selection::matching(env, &selection::compile(env, list).await?, topics).await.map(Some)
 }
 
 /// Brokers and controllers begin the problem of a single topic with "cannot mirror topic NAME:".
@@ -156,11 +153,11 @@ async fn prepare(broker: &Broker, request: &Request) -> Result<Prepared, String>
         (Request::RECOVER, _) => ChangeMirror::RETRY,
         _ => return Err("this broker does not know the action".to_owned()),
     };
-    let (pattern, mut topics) =
-        (request.pattern.as_deref().map(name_pattern).transpose()?, Vec::new());
-    let mut has_match = false;
-    for link in MirroredTopic::of_mirror(&image.configs, &request.mirror) {
-        let is_selected = pattern.as_ref().is_none_or(|it| it.matches(link.name));
+    let links = || MirroredTopic::of_mirror(&image.configs, &request.mirror);
+    let selected = selected(broker, request, links().map(|it| it.name)).await?;
+    let (mut has_match, mut topics) = (false, Vec::new());
+    for link in links() {
+        let is_selected = selected.as_ref().is_none_or(|it| it.contains(link.name));
         let partitions = image.topics.by_name(link.name).into_iter().flat_map(|it| &it.partitions);
         let has_failed =
             || partitions.map(|it| it.index).any(|index| link.has(Mark::Failure, index));
@@ -172,7 +169,7 @@ async fn prepare(broker: &Broker, request: &Request) -> Result<Prepared, String>
         has_match |= is_selected;
         topics.extend((is_selected && is_affected).then(|| Str::from(link.name)));
     }
-    if !has_match && pattern.is_some() {
+    if !has_match && selected.is_some() {
         return Err("the pattern matches no topic of the mirror".to_owned());
     }
     let has_patterns = Mirror::named(&image.configs, &request.mirror)
@@ -180,13 +177,13 @@ async fn prepare(broker: &Broker, request: &Request) -> Result<Prepared, String>
     if action == ChangeMirror::RESUME
         && has_match
         && topics.is_empty()
-        && (pattern.is_some() || !has_patterns)
+        && (selected.is_some() || !has_patterns)
     {
         return Err("stopped topics cannot be resumed: delete them, and run --start".to_owned());
     }
     let named = topics.iter().map(|name| ChangedTopic { name: name.clone(), ..Default::default() });
     let change = ChangeMirror {
-        is_whole: pattern.is_none(),
+        is_whole: selected.is_none(),
         topics: named.collect(),
         ..ChangeMirror::new(action, &request.mirror)
     };

@@ -14,9 +14,8 @@ use super::changes::in_parts;
 use super::survey::source_with;
 use crate::api::Broker;
 use crate::api::share::log_ends;
-use crate::mirror::settings::name_pattern;
 use crate::mirror::source::{Source, SourceView, check};
-use crate::mirror::{groups, topics};
+use crate::mirror::{groups, selection, topics};
 use crate::protocol::ApiKey;
 use crate::protocol::messages::MillraceMirrorRequest;
 
@@ -71,10 +70,11 @@ pub(super) async fn add_topics(
     mirror: Mirror<'_>,
     request: &MillraceMirrorRequest,
 ) -> Result<Prepared, String> {
-    let pattern = name_pattern(request.pattern.as_ref().ok_or("name the topics")?)?;
+    let pattern = request.pattern.as_ref().ok_or("name the topics")?;
+    let pattern = selection::compile(broker.client.env(), pattern).await?;
     let source = source_with(broker, mirror.settings(), Some(mirror.source_id())).await?;
-    let (view, image) = (source.view(None).await?, broker.image());
-    let mut names = topics::select(&view, &pattern, &source.settings);
+    let view = source.view(None).await?;
+    let (mut names, image) = (topics::select(&source, &view, &pattern).await?, broker.image());
     if names.is_empty() {
         return Err(
             "the pattern matches no topic that the user may describe in the source".to_owned()

@@ -13,9 +13,9 @@ use super::changes::{in_parts, message, submit};
 use super::state::{Runner, is_raised_within, sleep};
 use super::{groups, led};
 use crate::api::Broker;
-use crate::mirror::settings::{MirrorSettings, name_pattern};
+use crate::mirror::settings::MirrorSettings;
 use crate::mirror::source::{LATEST, Source, SourceView};
-use crate::mirror::topics;
+use crate::mirror::{selection, topics};
 use crate::protocol::ErrorCode;
 
 const SETTINGS_RETRY_MS: u64 = 5_000;
@@ -184,7 +184,8 @@ async fn follow(broker: &Broker, runner: &Runner, source: &Source) -> Result<Vec
     }
     let is_paused = !mirror.adds_topics() && links().any(|it| it.state() == MirrorState::Paused);
     for pattern in mirror.patterns().filter(|_| !is_paused) {
-        for topic in topics::select(&view, &name_pattern(pattern)?, &source.settings) {
+        let pattern = selection::compile(&source.env, pattern).await?;
+        for topic in topics::select(source, &view, &pattern).await? {
             let is_new = image.topics.id_of(topic).is_none();
             if is_new && !mirror.adds_topics() {
                 problems.push(format!("cannot mirror topic {topic}: new topics are paused, so run --resume without --topics"));

@@ -77,21 +77,20 @@ async fn list(
             Err(CoordinatorError::NotCoordinator) => continue,
             found => found.map_err(|error| error.error_code())?,
         };
-        for transaction in found {
-            let id = &*transaction.transactional_id;
-            if broker.is_authorized(context, Operation::Describe, Resource::TransactionalId(id)) {
-                listed.push(ListTransactionsResponseTransaction {
-                    transactional_id: id.to_owned().into(),
-                    producer_id: transaction.producer_id,
-                    transaction_state: Str::from_static(transaction.state.name()),
-                });
-            }
-        }
+        listed.extend(found.into_iter().filter(|it| {
+            let id = Resource::TransactionalId(&it.transactional_id);
+            broker.is_authorized(context, Operation::Describe, id)
+        }));
     }
     if let Some(pattern) = pattern {
-        let ids = listed.iter().map(|it| it.transactional_id.as_str());
+        let ids = listed.iter().map(|it| &*it.transactional_id);
         let matching = patterns::matching(env, &pattern, ids).await.map_err(try_again)?;
-        listed.retain(|it| matching.contains(it.transactional_id.as_str()));
+        listed.retain(|it| matching.contains(&*it.transactional_id));
     }
-    Ok(listed)
+    let entries = listed.into_iter().map(|it| ListTransactionsResponseTransaction {
+        transactional_id: it.transactional_id.to_string().into(),
+        producer_id: it.producer_id,
+        transaction_state: Str::from_static(it.state.name()),
+    });
+    Ok(entries.collect())
 }

@@ -24,7 +24,7 @@ use crate::protocol::messages::{
 };
 
 /// Less than the command waits.
-const SOURCE_TIMEOUT_MS: u64 = 25_000;
+const PREPARE_TIMEOUT_MS: u64 = 25_000;
 /// The names of the actions, for the log.
 const ACTIONS: [&str; 11] = [
     "describe", "survey", "create", "alter", "delete", "start", "reverse", "pause", "resume",
@@ -112,8 +112,10 @@ async fn change(
         sleep(env, METADATA_CHECK_INTERVAL_MS).await;
     }
     let timeout = async {
-        sleep(env, SOURCE_TIMEOUT_MS).await;
-        Err(format!("the source has not answered within {SOURCE_TIMEOUT_MS} ms"))
+        sleep(env, PREPARE_TIMEOUT_MS).await;
+        Err(format!(
+            "nothing was changed within {PREPARE_TIMEOUT_MS} ms: the source does not answer, or this broker is too busy"
+        ))
     };
     let Prepared { changes, topics, warnings } =
         race(prepare(broker, request), timeout).await.map_err(invalid)?;

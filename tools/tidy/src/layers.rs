@@ -37,7 +37,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         &[
             "deprecated limits protocol sasl test_requests tls",
             "error_mapping frame_buffers memory_budget repeated_warnings",
-            "fanout handshake_memory tiering_calls",
+            "fanout handshake_memory patterns tiering_calls",
             "remote_reads stages tls_stream",
             "cluster fetch_reader fetch_sessions log_levels metrics pacer",
             "controller mirror",

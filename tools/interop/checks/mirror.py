@@ -52,7 +52,7 @@ class Mirror:
         self.source, self.destination, self.file = source, destination, context.work / "mirror.properties"
         self.settings = {"bootstrap.servers": source.bootstrap, "mirror.refresh.interval.ms": 200} | (settings or {})
 
-    def command(self, *arguments: object, code: int = 0, seconds: int = WAIT_SECONDS + 30) -> str:
+    def command(self, *arguments: object, code: int | None = 0, seconds: int = WAIT_SECONDS + 30) -> str:
         line = [storage_tool(), "cluster-mirrors", "--bootstrap-server", self.destination.bootstrap, "--mirror", "old", *arguments]
         return "".join(run(line, seconds=seconds, code=code))
 

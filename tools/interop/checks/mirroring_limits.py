@@ -49,7 +49,9 @@ def earlier_release(context: Context) -> None:
             mirror.expect_refusal("0.5", "--create", *mirror.configuration())
             member.stop()
             member.start()
-        mirror.start()
+        # The active controller records the features of a restarted one at its next tick, which can be after that node listens.
+        confluent.until(lambda: "Created" in mirror.command("--create", *mirror.configuration(), code=None), "the upgraded nodes refuse a mirror", 10)
+        mirror.command("--start", "--topics", ".*")
         copied = mirror.await_copy("orders")
         mirror.switch()
         mirror.command("--delete")

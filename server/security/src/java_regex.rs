@@ -96,6 +96,12 @@ fn refuse_calls(pattern: &str) -> Result<(), String> {
 }
 
 fn build(pattern: &str, bytes_max: usize) -> Result<Regex, String> {
+    // The library allocates a bit for each number up to that of a called group, before it notices that the group is missing.
+    let is_far = |it: &Expr| matches!(it, Expr::SubroutineCall(group) if *group > pattern.len());
+    if Expr::parse_tree(pattern).is_ok_and(|it| is_far(&it.expr) || it.expr.has_descendant(is_far))
+    {
+        return Err("it calls a group that does not exist".to_owned());
+    }
     let mut builder = RegexBuilder::new(pattern);
     builder.max_prog_size(INSTRUCTIONS_MAX).delegate_size_limit(bytes_max);
     builder.build().map_err(|error| error.to_string())
@@ -260,6 +266,16 @@ mod tests {
         assert_eq!(WholePattern::allowing_calls(r"(a|b)\g<1>").unwrap().matches("ab"), Ok(true));
         assert!(WholePattern::allowing_calls(RECURSIVE).is_err());
         assert!(Replacement::new(RECURSIVE, "").is_err());
+    }
+
+    #[test]
+    fn references_to_groups_with_huge_numbers_are_refused() {
+        let forms =
+            r"\g<N> (a\g<N>)b (a)\g<+N> (a)(?=\g'N') (a)(?N) (a)\k<N> (a)\k<1+N> (a)(?(N)b)";
+        for pattern in forms.split(' ').map(|it| it.replace('N', "22222222222222222")) {
+            assert!(WholePattern::allowing_calls(&pattern).is_err(), "{pattern}");
+            assert!(Replacement::new(&pattern, "").is_err(), "{pattern}");
+        }
     }
 
     #[test]

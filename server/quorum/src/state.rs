@@ -105,8 +105,15 @@ impl From<Position> for StoredPosition {
     }
 }
 
-impl From<&StoredPosition> for Position {
-    fn from(stored: &StoredPosition) -> Self {
-        Self { index: stored.index.cast_unsigned(), offset: stored.offset, epoch: stored.epoch }
+impl StoredPosition {
+    /// `None` if no log can have it.
+    pub fn checked(&self) -> Option<Position> {
+        let (index, offset) = (plausible(self.index)?, plausible(self.offset)?.cast_signed());
+        Some(Position { index, offset, epoch: self.epoch })
     }
+}
+
+/// An index, an offset or a term from a file or a peer, if it leaves room for all later ones.
+pub fn plausible(number: i64) -> Option<u64> {
+    u64::try_from(number).ok().filter(|number| *number < u64::MAX / 4)
 }

@@ -7,6 +7,7 @@ use super::storage::{batch_bytes, term_of, to_entry};
 use crate::batch::Batch;
 use crate::log::Log;
 use crate::peer_protocol::RaftMessage;
+use crate::state::plausible;
 use crate::voters::PeerId;
 
 /// The types that nodes exchange. The position in this list is the number on the wire.
@@ -81,19 +82,18 @@ pub fn to_wire(message: &Message, log: &Log) -> Option<RaftMessage> {
 
 /// Returns `None` if the message is malformed, or its batches cannot continue `log`.
 pub fn from_wire(from: PeerId, wire: &RaftMessage, log: &Log) -> Option<Message> {
-    let number = |value: i64| u64::try_from(value).ok().filter(|value| *value < u64::MAX / 4);
     let mut message = Message {
         msg_type: wire.message_type()?,
         from: from.0,
         to: wire.receiver().0,
         // Term 0 marks the library's local messages.
-        term: number(wire.term).filter(|term| (1..LeaderEpoch::MAX as u64).contains(term))?,
-        log_term: number(wire.log_term)?,
-        index: number(wire.index)?,
-        commit: number(wire.commit)?,
-        commit_term: number(wire.commit_term)?,
+        term: plausible(wire.term).filter(|term| (1..LeaderEpoch::MAX as u64).contains(term))?,
+        log_term: plausible(wire.log_term)?,
+        index: plausible(wire.index)?,
+        commit: plausible(wire.commit)?,
+        commit_term: plausible(wire.commit_term)?,
         reject: wire.reject,
-        reject_hint: number(wire.reject_hint)?,
+        reject_hint: plausible(wire.reject_hint)?,
         ..Message::default()
     };
     if wire.is_transfer {

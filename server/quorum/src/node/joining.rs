@@ -12,7 +12,7 @@ use crate::Address;
 use crate::applied::Applied;
 use crate::log::{Log, Position};
 use crate::peer_protocol::{PeerResponse, PeerStatus};
-use crate::state::{Founding, Generation, NodeState};
+use crate::state::{Founding, Generation, NodeState, StoredPosition};
 use crate::voters::{self, PeerId};
 
 impl Node {
@@ -91,8 +91,10 @@ impl Node {
             return self.consider_generation();
         }
         let has_retired = other.generation == self.state.generation && !other.is_member;
-        if let Some(retirement) = other.retirement.as_ref().filter(|_| has_retired) {
-            self.follow_retirement(retirement.into());
+        if has_retired
+            && let Some(end) = other.retirement.as_ref().and_then(StoredPosition::checked)
+        {
+            self.follow_retirement(end);
         }
     }
 

@@ -160,8 +160,8 @@ impl Node {
     }
 
     pub(super) fn on_snapshot_part(&mut self, from: PeerId, part: &SnapshotPart) {
-        let Some(snapshot) =
-            self.add_to_download((&part.end).into(), part.size, part.position, &part.bytes)
+        let Some(end) = part.end.checked() else { return };
+        let Some(snapshot) = self.add_to_download(end, part.size, part.position, &part.bytes)
         else {
             return;
         };

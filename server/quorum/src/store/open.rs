@@ -24,7 +24,7 @@ use super::{Store, list_snapshots};
 use crate::QuorumSettings;
 use crate::applied::Applied;
 use crate::log::{EncodedSnapshot, Log, Position};
-use crate::state::{Founding, NodeState};
+use crate::state::{Founding, NodeState, plausible};
 
 const SMALL_FILE_BYTES_MAX: usize = 16 << 20;
 pub const SNAPSHOT_BYTES_MAX: usize = 1 << 30;
@@ -292,7 +292,8 @@ impl Opener<'_> {
     /// The snapshot that the state names, or else the newest one.
     async fn read_start(&self, state: &NodeState) -> Result<(Log, Applied), OpenError> {
         let position = if state.is_member {
-            Position::from(&state.base)
+            let base = plausible(state.term).and(state.base.checked());
+            base.ok_or_else(|| self.damaged(format!("{STATE_FILE} has an impossible number")))?
         } else {
             let ids = or_default(list_snapshots(self.env, &self.dir).await, &self.dir)?;
             ids.last().copied().map_or(Position::START, Position::of_snapshot)

@@ -96,14 +96,19 @@ fn refuse_calls(pattern: &str) -> Result<(), String> {
 }
 
 fn build(pattern: &str, bytes_max: usize) -> Result<Regex, String> {
-    // The library allocates a bit for each number up to that of a called group, before it notices that the group is missing.
-    let is_far = |it: &Expr| matches!(it, Expr::SubroutineCall(group) if *group > pattern.len());
-    if Expr::parse_tree(pattern).is_ok_and(|it| is_far(&it.expr) || it.expr.has_descendant(is_far))
-    {
-        return Err("it calls a group that does not exist".to_owned());
+    let mut instructions_max = INSTRUCTIONS_MAX;
+    if let Some(tree) = Expr::parse_tree(pattern).ok().filter(|tree| tree.contains_subroutines) {
+        // The library allocates a bit for each number up to that of a called group, before it notices that the group is missing.
+        let is_far =
+            |it: &Expr| matches!(it, Expr::SubroutineCall(group) if *group > pattern.len());
+        if is_far(&tree.expr) || tree.expr.has_descendant(is_far) {
+            return Err("it calls a group that does not exist".to_owned());
+        }
+        // A group that calls itself once is written out 20 times. With two calls, the copies double each time, and take seconds.
+        instructions_max = (pattern.len() * 20).clamp(1 << 12, INSTRUCTIONS_MAX);
     }
     let mut builder = RegexBuilder::new(pattern);
-    builder.max_prog_size(INSTRUCTIONS_MAX).delegate_size_limit(bytes_max);
+    builder.max_prog_size(instructions_max).delegate_size_limit(bytes_max);
     builder.build().map_err(|error| error.to_string())
 }
 
@@ -266,6 +271,12 @@ mod tests {
         assert_eq!(WholePattern::allowing_calls(r"(a|b)\g<1>").unwrap().matches("ab"), Ok(true));
         assert!(WholePattern::allowing_calls(RECURSIVE).is_err());
         assert!(Replacement::new(RECURSIVE, "").is_err());
+        let nested = WholePattern::allowing_calls(r"(<(?:[^<>]|\g<1>)*>)").unwrap();
+        assert_eq!(nested.matches("<a<b>>"), Ok(true));
+        let doubling =
+            |count| "(a)".to_owned() + &numbered(count, |n| format!(r"(\g<{n}>-\g<{n}>)"));
+        assert!(WholePattern::allowing_calls(&doubling(5)).is_ok());
+        assert!(WholePattern::allowing_calls(&doubling(11)).is_err());
     }
 
     #[test]

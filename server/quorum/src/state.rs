@@ -109,11 +109,37 @@ impl StoredPosition {
     /// `None` if no log can have it.
     pub fn checked(&self) -> Option<Position> {
         let (index, offset) = (plausible(self.index)?, plausible(self.offset)?.cast_signed());
-        Some(Position { index, offset, epoch: self.epoch })
+        let position = Position { index, offset, epoch: self.epoch };
+        // A later leader needs a higher epoch.
+        let has_room = self.epoch < LeaderEpoch::MAX - 2;
+        (has_room && (index > 0 || position == Position::NONE)).then_some(position)
     }
 }
 
 /// An index, an offset or a term from a file or a peer, if it leaves room for all later ones.
 pub fn plausible(number: i64) -> Option<u64> {
     u64::try_from(number).ok().filter(|number| *number < u64::MAX / 4)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn positions_that_no_log_can_have_are_refused() {
+        let usual = Position { index: 7, offset: 1 << 40, epoch: 3 };
+        for position in [Position::NONE, Position::START, usual] {
+            assert_eq!(StoredPosition::from(position).checked(), Some(position));
+        }
+        for (index, offset, epoch) in [
+            (-1, 0, 0),
+            (i64::MAX, 0, 0),
+            (1, -1, 0),
+            (1, i64::MAX, 0),
+            (1, 0, i32::MAX),
+            (0, 0, 0),
+        ] {
+            assert_eq!(StoredPosition { index, offset, epoch }.checked(), None);
+        }
+    }
 }

@@ -18,7 +18,7 @@ use crate::batch::Batch;
 use crate::links::Found;
 use crate::log::{EncodedSnapshot, Log, Position};
 use crate::peer_protocol::{CircleNode, PeerStatus};
-use crate::state::{Founding, Generation};
+use crate::state::{Founding, Generation, has_successors};
 use crate::voters::{self, VOTERS_MAX, Voters};
 
 /// How long a node that could begin alone listens for a running quorum, whose leader calls each voter several times meanwhile.
@@ -311,10 +311,16 @@ impl Node {
         else {
             return;
         };
+        let last_epoch = end.epoch.max(self.kraft.state.epoch).max(epoch_of_others);
+        let epoch = last_epoch.saturating_add(1);
+        if !has_successors(epoch) {
+            return self.fail(format!(
+                "cannot take the metadata log over: a controller has the epoch {last_epoch}, which is too high; check its quorum-state"
+            ));
+        }
         let empty = Applied::empty(Position::NONE, Arc::default());
         let image = std::mem::replace(&mut self.applied, empty).finish();
         let mut image = store_implied_features(&image, self.key.id);
-        let epoch = end.epoch.max(self.kraft.state.epoch).max(epoch_of_others).saturating_add(1);
         let offset = end.offset.saturating_add(ADOPTION_GAP);
         let position = Position { index: Position::START.index, offset, epoch };
         image.provenance =

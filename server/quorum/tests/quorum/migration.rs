@@ -3,7 +3,7 @@
 use std::cell::RefMut;
 
 use millrace_controller::{QuorumSettings, Role, hand_back_request};
-use millrace_formats::types::NodeId;
+use millrace_formats::types::{LeaderEpoch, NodeId};
 use millrace_metadata::quorum_state::QuorumState;
 use millrace_metadata::record::BeginTransaction;
 
@@ -47,6 +47,18 @@ fn a_single_node_grows_without_its_open_transaction() {
         assert!(cluster.ledger.borrow().broker_image.topics.by_name("unfinished").is_none());
         was_cut
     });
+}
+
+#[test]
+fn a_log_is_not_taken_over_after_the_last_epoch() {
+    let mut cluster = Cluster::new(0, (1..=3).map(|id| settings(id, 3)));
+    let mut log = KafkaLog::new(&[]);
+    add_topics(&cluster, &mut log);
+    let state = QuorumState::single_voter(voter(1).key, LeaderEpoch::MAX);
+    cluster.install(1, &directory(1, Some((&log.bytes(), state))));
+    (2..=3).for_each(|host| cluster.start(host));
+    let message = cluster.failure_of(1);
+    assert!(message.contains("epoch 2147483647"), "{message}");
 }
 
 #[test]

@@ -110,14 +110,10 @@ impl StoredPosition {
     pub fn checked(&self) -> Option<Position> {
         let (index, offset) = (plausible(self.index)?, plausible(self.offset)?.cast_signed());
         let position = Position { index, offset, epoch: self.epoch };
-        (has_successors(self.epoch) && (index > 0 || position == Position::NONE))
-            .then_some(position)
+        // A later leader needs a higher epoch.
+        let has_room = self.epoch < LeaderEpoch::MAX - 2;
+        (has_room && (index > 0 || position == Position::NONE)).then_some(position)
     }
-}
-
-/// Whether a later leader can get a higher epoch.
-pub fn has_successors(epoch: LeaderEpoch) -> bool {
-    epoch < LeaderEpoch::MAX - 2
 }
 
 /// An index, an offset or a term from a file or a peer, if it leaves room for all later ones.

@@ -11,6 +11,7 @@ use millrace_metadata::bootstrap::{random_uuid, store_implied_features};
 use millrace_metadata::image::Provenance;
 use millrace_metadata::snapshot;
 
+use super::kraft::KRAFT_EPOCH_END;
 use super::{Node, WAITING_LOG_DELAY_MS};
 use crate::Address;
 use crate::applied::Applied;
@@ -18,7 +19,7 @@ use crate::batch::Batch;
 use crate::links::Found;
 use crate::log::{EncodedSnapshot, Log, Position};
 use crate::peer_protocol::{CircleNode, PeerStatus};
-use crate::state::{Founding, Generation, has_successors};
+use crate::state::{Founding, Generation};
 use crate::voters::{self, VOTERS_MAX, Voters};
 
 /// How long a node that could begin alone listens for a running quorum, whose leader calls each voter several times meanwhile.
@@ -312,8 +313,7 @@ impl Node {
             return;
         };
         let last_epoch = end.epoch.max(self.kraft.state.epoch).max(epoch_of_others);
-        let epoch = last_epoch.saturating_add(1);
-        if !has_successors(epoch) {
+        if last_epoch >= KRAFT_EPOCH_END {
             return self.fail(format!(
                 "cannot take the metadata log over: a controller has the epoch {last_epoch}, which is too high; check its quorum-state"
             ));
@@ -321,7 +321,7 @@ impl Node {
         let empty = Applied::empty(Position::NONE, Arc::default());
         let image = std::mem::replace(&mut self.applied, empty).finish();
         let mut image = store_implied_features(&image, self.key.id);
-        let offset = end.offset.saturating_add(ADOPTION_GAP);
+        let (offset, epoch) = (end.offset.saturating_add(ADOPTION_GAP), last_epoch + 1);
         let position = Position { index: Position::START.index, offset, epoch };
         image.provenance =
             Provenance { offset: offset - 1, epoch, timestamp_ms: self.clock.wall_ms };

@@ -34,6 +34,8 @@ use crate::log::{Log, Position};
 use crate::store::Job;
 use crate::voters;
 
+/// The epochs of Kafka's controllers are below it, which leaves epochs for the leaders that follow them.
+pub(super) const KRAFT_EPOCH_END: LeaderEpoch = LeaderEpoch::MAX / 2;
 const FETCH_BYTES: i32 = 1 << 20;
 
 #[derive(Debug)]
@@ -227,7 +229,7 @@ impl Node {
     pub fn observe_epoch(&mut self, epoch: LeaderEpoch, leader: Option<(NodeId, Address)>) -> bool {
         if !self.follows_kraft()
             || epoch < self.kraft.state.epoch
-            || epoch >= LeaderEpoch::MAX / 2
+            || epoch >= KRAFT_EPOCH_END
             || self.cluster_id().is_none()
         {
             return false;

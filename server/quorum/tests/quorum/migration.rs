@@ -50,15 +50,17 @@ fn a_single_node_grows_without_its_open_transaction() {
 }
 
 #[test]
-fn a_log_is_not_taken_over_after_the_last_epoch() {
-    let mut cluster = Cluster::new(0, (1..=3).map(|id| settings(id, 3)));
-    let mut log = KafkaLog::new(&[]);
-    add_topics(&cluster, &mut log);
-    let state = QuorumState::single_voter(voter(1).key, LeaderEpoch::MAX);
-    cluster.install(1, &directory(1, Some((&log.bytes(), state))));
-    (2..=3).for_each(|host| cluster.start(host));
-    let message = cluster.failure_of(1);
-    assert!(message.contains("epoch 2147483647"), "{message}");
+fn a_log_is_not_taken_over_without_epochs_for_later_leaders() {
+    for epoch in [LeaderEpoch::MAX, LeaderEpoch::MAX - 4] {
+        let mut cluster = Cluster::new(0, (1..=3).map(|id| settings(id, 3)));
+        let mut log = KafkaLog::new(&[]);
+        add_topics(&cluster, &mut log);
+        let state = QuorumState::single_voter(voter(1).key, epoch);
+        cluster.install(1, &directory(1, Some((&log.bytes(), state))));
+        (2..=3).for_each(|host| cluster.start(host));
+        let message = cluster.failure_of(1);
+        assert!(message.contains(&format!("epoch {epoch}")), "{message}");
+    }
 }
 
 #[test]

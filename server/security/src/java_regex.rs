@@ -2,7 +2,7 @@
 //!
 //! As in Java, a match can take very long. Patterns from clients therefore need `NamePattern`.
 
-use fancy_regex::{Captures, Expr, Regex, RegexBuilder};
+use fancy_regex::{Captures, CompileError, Error, Expr, Regex, RegexBuilder};
 
 /// The usual limit for [`compile_within`], which is the library's limit for one automaton.
 pub const AUTOMATON_BYTES_MAX: usize = 10 << 20;
@@ -104,12 +104,21 @@ fn build(pattern: &str, bytes_max: usize) -> Result<Regex, String> {
         if is_far(&tree.expr) || tree.expr.has_descendant(is_far) {
             return Err("it calls a group that does not exist".to_owned());
         }
-        // A group that calls itself once is written out 20 times. With two calls, the copies double each time, and take seconds.
-        instructions_max = (pattern.len() * 20).clamp(1 << 12, INSTRUCTIONS_MAX);
+        // The library folds the case of a class for each copy of a called group, which can take milliseconds. A group that calls
+        // itself once has 20 copies, and fits. With two calls, it has a million.
+        if tree.expr.has_descendant(|it| matches!(it, Expr::Delegate { casei: true, .. })) {
+            instructions_max = (pattern.len() * 20).clamp(1 << 12, INSTRUCTIONS_MAX);
+        }
     }
     let mut builder = RegexBuilder::new(pattern);
     builder.max_prog_size(instructions_max).delegate_size_limit(bytes_max);
-    builder.build().map_err(|error| error.to_string())
+    builder.build().map_err(|error| match error {
+        // The library's message names an option that users cannot set.
+        Error::CompileError(it) if matches!(*it, CompileError::PatternTooComplex) => {
+            "it is too large".to_owned()
+        }
+        _ => error.to_string(),
+    })
 }
 
 /// Rewrites the escapes that mean something else in Java, where classes such as `\w` have only ASCII characters.
@@ -271,12 +280,15 @@ mod tests {
         assert_eq!(WholePattern::allowing_calls(r"(a|b)\g<1>").unwrap().matches("ab"), Ok(true));
         assert!(WholePattern::allowing_calls(RECURSIVE).is_err());
         assert!(Replacement::new(RECURSIVE, "").is_err());
-        let nested = WholePattern::allowing_calls(r"(<(?:[^<>]|\g<1>)*>)").unwrap();
-        assert_eq!(nested.matches("<a<b>>"), Ok(true));
-        let doubling =
-            |count| "(a)".to_owned() + &numbered(count, |n| format!(r"(\g<{n}>-\g<{n}>)"));
-        assert!(WholePattern::allowing_calls(&doubling(5)).is_ok());
-        assert!(WholePattern::allowing_calls(&doubling(11)).is_err());
+        for nested in
+            [r"(?i)(<(?:[^<>]|\g<1>)*>)", r"(<(?:[^<>\[]|\g<1>|(\[(?:[^\[\]]|\g<2>)*\]))*>)"]
+        {
+            assert_eq!(WholePattern::allowing_calls(nested).unwrap().matches("<a<[b]>>"), Ok(true));
+        }
+        let doubling = format!("([a-c]){}", numbered(11, |n| format!(r"(\g<{n}>-\g<{n}>)")));
+        assert!(WholePattern::allowing_calls(&doubling).is_ok());
+        let folded = WholePattern::allowing_calls(&format!("(?i){doubling}"));
+        assert_eq!(folded, Err("it is too large".to_owned()));
     }
 
     #[test]

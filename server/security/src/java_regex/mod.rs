@@ -2,12 +2,15 @@
 //!
 //! As in Java, a match can take very long. Patterns from clients therefore need `NamePattern`.
 
+mod calls;
+
 use fancy_regex::{Captures, CompileError, Error, Expr, Regex, RegexBuilder};
 
 /// The usual limit for [`compile_within`], which is the library's limit for one automaton.
 pub const AUTOMATON_BYTES_MAX: usize = 10 << 20;
 /// The limit for a backtracking program. A list of thousands of names fits.
 const INSTRUCTIONS_MAX: usize = 1 << 17;
+const TOO_LARGE: &str = "it is too large";
 
 /// Syntax with the characters that it matches here, but not in Java.
 const DOUBTFUL: [(&str, &[char]); 2] =
@@ -87,7 +90,7 @@ pub fn compile_within(pattern: &str, bytes_max: usize) -> Result<Regex, String> 
     build(pattern, bytes_max)
 }
 
-/// Java has no calls such as `\g<1>`. The library expands them recursively, which can overflow the stack.
+/// Java has no calls such as `\g<1>`.
 fn refuse_calls(pattern: &str) -> Result<(), String> {
     if Expr::parse_tree(pattern).is_ok_and(|tree| tree.contains_subroutines) {
         return Err("it calls a group, which Java's syntax does not allow".to_owned());
@@ -96,26 +99,15 @@ fn refuse_calls(pattern: &str) -> Result<(), String> {
 }
 
 fn build(pattern: &str, bytes_max: usize) -> Result<Regex, String> {
-    let mut instructions_max = INSTRUCTIONS_MAX;
     if let Some(tree) = Expr::parse_tree(pattern).ok().filter(|tree| tree.contains_subroutines) {
-        // The library allocates a bit for each number up to that of a called group, before it notices that the group is missing.
-        let is_far =
-            |it: &Expr| matches!(it, Expr::SubroutineCall(group) if *group > pattern.len());
-        if is_far(&tree.expr) || tree.expr.has_descendant(is_far) {
-            return Err("it calls a group that does not exist".to_owned());
-        }
-        // The library folds the case of a class for each copy of a called group, which can take milliseconds. A group that calls
-        // itself once has 20 copies, and fits. With two calls, it has a million.
-        if tree.expr.has_descendant(|it| matches!(it, Expr::Delegate { casei: true, .. })) {
-            instructions_max = (pattern.len() * 20).clamp(1 << 12, INSTRUCTIONS_MAX);
-        }
+        calls::check(&tree.expr)?;
     }
     let mut builder = RegexBuilder::new(pattern);
-    builder.max_prog_size(instructions_max).delegate_size_limit(bytes_max);
+    builder.max_prog_size(INSTRUCTIONS_MAX).delegate_size_limit(bytes_max);
     builder.build().map_err(|error| match error {
         // The library's message names an option that users cannot set.
         Error::CompileError(it) if matches!(*it, CompileError::PatternTooComplex) => {
-            "it is too large".to_owned()
+            TOO_LARGE.to_owned()
         }
         _ => error.to_string(),
     })
@@ -267,10 +259,19 @@ mod tests {
         (1..=count).map(piece).collect()
     }
 
+    /// Each group calls the next.
+    fn chain(count: usize) -> String {
+        numbered(count, |n| format!(r"(\g<{}>)", n + 1)) + "(a)"
+    }
+
+    /// Expands to about 4,000 copies of `piece`.
+    fn doubling(piece: &str) -> String {
+        format!("({piece}){}", numbered(11, |n| format!(r"(\g<{n}>-\g<{n}>)")))
+    }
+
     #[test]
     fn calls_of_groups_are_refused() {
-        let chain = numbered(3_000, |n| format!(r"(\g<{}>)", n + 1)) + "(a)";
-        for pattern in [RECURSIVE, &chain, "(?<n>a)(?P>n)"] {
+        for pattern in [RECURSIVE, &chain(3_000), "(?<n>a)(?P>n)"] {
             assert!(WholePattern::new(pattern).is_err_and(|it| it.contains("calls a group")));
         }
     }
@@ -280,15 +281,34 @@ mod tests {
         assert_eq!(WholePattern::allowing_calls(r"(a|b)\g<1>").unwrap().matches("ab"), Ok(true));
         assert!(WholePattern::allowing_calls(RECURSIVE).is_err());
         assert!(Replacement::new(RECURSIVE, "").is_err());
-        for nested in
-            [r"(?i)(<(?:[^<>]|\g<1>)*>)", r"(<(?:[^<>\[]|\g<1>|(\[(?:[^\[\]]|\g<2>)*\]))*>)"]
+        for nested in [r"(<(?:[^<>]|\g<1>)*>)", r"(<(?:[^<>\[]|\g<1>|(\[(?:[^\[\]]|\g<2>)*\]))*>)"]
         {
-            assert_eq!(WholePattern::allowing_calls(nested).unwrap().matches("<a<[b]>>"), Ok(true));
+            for flags in ["", "(?i)"] {
+                let pattern = WholePattern::allowing_calls(&format!("{flags}{nested}")).unwrap();
+                assert_eq!(pattern.matches("<a<[b]>>"), Ok(true));
+            }
         }
-        let doubling = format!("([a-c]){}", numbered(11, |n| format!(r"(\g<{n}>-\g<{n}>)")));
-        assert!(WholePattern::allowing_calls(&doubling).is_ok());
-        let folded = WholePattern::allowing_calls(&format!("(?i){doubling}"));
-        assert_eq!(folded, Err("it is too large".to_owned()));
+        assert!(WholePattern::allowing_calls(&doubling("[a-c]")).is_ok());
+    }
+
+    #[test]
+    fn calls_that_need_much_stack_memory_or_time_are_refused() {
+        let ring = numbered(20, |n| format!(r"(a\g<{}>?)", n % 20 + 1));
+        let tables = format!(r"({}\g<1>?\g<1>?)", r"\p{L}".repeat(20));
+        let (unicode, folded) = (doubling(r"\p{L}"), doubling("(?i)[a-c]"));
+        for pattern in [ring, chain(3_000), tables, unicode, folded, doubling(&"a".repeat(1_000))] {
+            assert_eq!(WholePattern::allowing_calls(&pattern), Err(TOO_LARGE.to_owned()));
+            assert_eq!(Replacement::new(&pattern, "").err(), Some(TOO_LARGE.to_owned()));
+        }
+    }
+
+    #[test]
+    fn the_deepest_calls_fit_on_the_stack_of_a_thread() {
+        let ring = |repeats| format!("(a{}\\g<1>{})", "(?:a".repeat(repeats), ")?".repeat(repeats));
+        for (deepest, deeper) in [(chain(126), chain(127)), (ring(4), ring(5))] {
+            assert!(WholePattern::allowing_calls(&deepest).is_ok());
+            assert_eq!(WholePattern::allowing_calls(&deeper), Err(TOO_LARGE.to_owned()));
+        }
     }
 
     #[test]

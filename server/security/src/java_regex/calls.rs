@@ -3,6 +3,7 @@
 //! The library replaces each call by a copy of the group, recursively. It limits neither its stack nor the size of the copies.
 
 use fancy_regex::Expr;
+use fancy_regex::internal::{OptimizeOptions, optimize};
 
 use super::TOO_LARGE;
 
@@ -15,34 +16,58 @@ const WEIGHT_MAX: usize = 1 << 17;
 /// A Unicode table takes kilobytes, and folding the case of a class can take milliseconds.
 const TABLE_WEIGHT: usize = 128;
 
+/// The form in which a pattern is within the limits.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Fit {
+    AsWritten,
+    /// The library's optimizer turns adjacent calls of a group into one.
+    OnlyOptimized,
+}
+
 /// Follows the calls as the library would, without compiling anything.
-pub(super) fn check(pattern: &Expr) -> Result<(), &'static str> {
-    let mut groups = vec![pattern];
-    collect_groups(pattern, &mut groups);
+pub(super) fn check(pattern: &str) -> Result<Fit, &'static str> {
+    let Some(mut tree) = Expr::parse_tree(pattern).ok().filter(|it| it.contains_subroutines) else {
+        return Ok(Fit::AsWritten);
+    };
+    let Err(error) = walk(&tree.expr) else { return Ok(Fit::AsWritten) };
+    let count = groups_of(&tree.expr).len();
+    // Without this option, the whole pattern can become a group.
+    optimize(&mut tree, OptimizeOptions { find_not_empty: true });
+    // If the optimizer has copied a group, the calls reach other groups than before.
+    if groups_of(&tree.expr).len() != count {
+        return Err(error);
+    }
+    walk(&tree.expr).map(|()| Fit::OnlyOptimized)
+}
+
+fn walk(pattern: &Expr) -> Result<(), &'static str> {
+    let groups = groups_of(pattern);
     Walk { recursions: vec![0; groups.len()], groups, weight: 0 }.visit(pattern, 0)
 }
 
-fn collect_groups<'a>(expr: &'a Expr, groups: &mut Vec<&'a Expr>) {
-    if let Expr::Group(_) = expr {
-        groups.push(expr);
+/// The groups by number. The whole pattern is group 0.
+fn groups_of(pattern: &Expr) -> Vec<&Expr> {
+    fn collect<'a>(expr: &'a Expr, groups: &mut Vec<&'a Expr>) {
+        if let Expr::Group(_) = expr {
+            groups.push(expr);
+        }
+        expr.children_iter().for_each(|child| collect(child, groups));
     }
-    expr.children_iter().for_each(|child| collect_groups(child, groups));
+    let mut groups = vec![pattern];
+    collect(pattern, &mut groups);
+    groups
 }
 
 /// What one copy of a node costs, without its children.
 fn weight(expr: &Expr) -> usize {
-    let class = |text: &str, is_folded: bool| {
-        let tables = text.matches(r"\p").count() + text.matches(r"\P").count();
-        text.len() + TABLE_WEIGHT * (tables + usize::from(is_folded))
-    };
-    match expr {
-        Expr::Delegate { inner, casei } => class(inner, *casei),
-        _ => 1,
-    }
+    let Expr::Delegate { inner, casei } = expr else { return 1 };
+    let count = |text| inner.matches(text).count();
+    // Each nested class is folded separately.
+    let folds = if *casei { count("[") - count(r"\[") } else { 0 };
+    inner.len() + TABLE_WEIGHT * (count(r"\p") + count(r"\P") + folds)
 }
 
 struct Walk<'a> {
-    /// By number. The whole pattern is group 0.
     groups: Vec<&'a Expr>,
     /// The calls of each group that the walk is inside.
     recursions: Vec<usize>,

@@ -6,6 +6,8 @@ mod calls;
 
 use fancy_regex::{Captures, CompileError, Error, Expr, Regex, RegexBuilder};
 
+use calls::Fit;
+
 /// The usual limit for [`compile_within`], which is the library's limit for one automaton.
 pub const AUTOMATON_BYTES_MAX: usize = 10 << 20;
 /// The limit for a backtracking program. A list of thousands of names fits.
@@ -99,10 +101,9 @@ fn refuse_calls(pattern: &str) -> Result<(), String> {
 }
 
 fn build(pattern: &str, bytes_max: usize) -> Result<Regex, String> {
-    if let Some(tree) = Expr::parse_tree(pattern).ok().filter(|tree| tree.contains_subroutines) {
-        calls::check(&tree.expr)?;
-    }
     let mut builder = RegexBuilder::new(pattern);
+    // The optimizer changes results: `a*b*?a*` becomes greedy, and `(a)+b?(a)+` gets a third group.
+    builder.optimize(calls::check(pattern)? == Fit::OnlyOptimized);
     builder.max_prog_size(INSTRUCTIONS_MAX).delegate_size_limit(bytes_max);
     builder.build().map_err(|error| match error {
         // The library's message names an option that users cannot set.
@@ -289,6 +290,8 @@ mod tests {
             }
         }
         assert!(WholePattern::allowing_calls(&doubling("[a-c]")).is_ok());
+        let tree = WholePattern::allowing_calls(r"(a|<\g<1>\g<1>>)").unwrap();
+        assert_eq!(tree.matches("<a<aa>>"), Ok(true));
     }
 
     #[test]
@@ -296,9 +299,33 @@ mod tests {
         let ring = numbered(20, |n| format!(r"(a\g<{}>?)", n % 20 + 1));
         let tables = format!(r"({}\g<1>?\g<1>?)", r"\p{L}".repeat(20));
         let (unicode, folded) = (doubling(r"\p{L}"), doubling("(?i)[a-c]"));
-        for pattern in [ring, chain(3_000), tables, unicode, folded, doubling(&"a".repeat(1_000))] {
+        let nested = format!(r"((?i:[{}])\g<1>?)", "[0]".repeat(60));
+        for pattern in
+            [ring, chain(3_000), tables, nested, unicode, folded, doubling(&"a".repeat(1_000))]
+        {
             assert_eq!(WholePattern::allowing_calls(&pattern), Err(TOO_LARGE.to_owned()));
             assert_eq!(Replacement::new(&pattern, "").err(), Some(TOO_LARGE.to_owned()));
+        }
+    }
+
+    #[test]
+    fn calls_are_measured_as_they_are_compiled() {
+        let deep = WholePattern::allowing_calls(r"(ab*(?:b*(?:b*(?:\g<1>)?b*)?b*)?b*)").unwrap();
+        assert_eq!(deep.matches("abab"), Ok(true));
+        let shifted = WholePattern::allowing_calls(r"(a)+b?(a)+(c\g<4>?-\g<4>?)(z)").unwrap();
+        assert_eq!(shifted.matches("aacz-zz"), Ok(true));
+        let both = WholePattern::allowing_calls(r"(a|<\g<1>\g<1>>)(b)+c?(b)+");
+        assert_eq!(both, Err(TOO_LARGE.to_owned()));
+    }
+
+    #[test]
+    fn repeats_around_an_optional_part_are_replaced_as_in_java() {
+        for (pattern, replacement, text, expected) in [
+            (r"([a-z])+-?([a-z])+@(.*)", "$3", "ab-cd@example", "example"),
+            (r"\s*.*?\s*(.*)", "$1", "name", "name"),
+        ] {
+            let rule = Replacement::new(pattern, replacement).unwrap();
+            assert_eq!(rule.apply(text, false).as_deref(), Ok(expected));
         }
     }
 

@@ -13,8 +13,10 @@ const RECURSIONS_MAX: usize = 19;
 const DEPTH_MAX: usize = 256;
 /// In the units of [`weight`].
 const WEIGHT_MAX: usize = 1 << 17;
-/// A Unicode table takes kilobytes, and folding the case of a class can take milliseconds.
+/// A Unicode table takes kilobytes.
 const TABLE_WEIGHT: usize = 128;
+/// Folding the case of a class can take milliseconds. A group that calls itself once may have six such classes.
+const FOLD_WEIGHT: usize = 1024;
 
 /// The form in which a pattern is within the limits.
 #[derive(Debug, PartialEq, Eq)]
@@ -62,9 +64,10 @@ fn groups_of(pattern: &Expr) -> Vec<&Expr> {
 fn weight(expr: &Expr) -> usize {
     let Expr::Delegate { inner, casei } = expr else { return 1 };
     let count = |text| inner.matches(text).count();
-    // Each nested class is folded separately.
-    let folds = if *casei { count("[") - count(r"\[") } else { 0 };
-    inner.len() + TABLE_WEIGHT * (count(r"\p") + count(r"\P") + folds)
+    let tables = count(r"\p") + count(r"\P");
+    // Each table and each nested class is folded separately.
+    let folds = if *casei { tables + count("[") - count(r"\[") } else { 0 };
+    inner.len() + TABLE_WEIGHT * tables + FOLD_WEIGHT * folds
 }
 
 struct Walk<'a> {

@@ -282,12 +282,10 @@ mod tests {
         assert_eq!(WholePattern::allowing_calls(r"(a|b)\g<1>").unwrap().matches("ab"), Ok(true));
         assert!(WholePattern::allowing_calls(RECURSIVE).is_err());
         assert!(Replacement::new(RECURSIVE, "").is_err());
-        for nested in [r"(<(?:[^<>]|\g<1>)*>)", r"(<(?:[^<>\[]|\g<1>|(\[(?:[^\[\]]|\g<2>)*\]))*>)"]
+        for nested in
+            [r"(?i)(<(?:[^<>]|\g<1>)*>)", r"(<(?:[^<>\[]|\g<1>|(\[(?:[^\[\]]|\g<2>)*\]))*>)"]
         {
-            for flags in ["", "(?i)"] {
-                let pattern = WholePattern::allowing_calls(&format!("{flags}{nested}")).unwrap();
-                assert_eq!(pattern.matches("<a<[b]>>"), Ok(true));
-            }
+            assert_eq!(WholePattern::allowing_calls(nested).unwrap().matches("<a<[b]>>"), Ok(true));
         }
         assert!(WholePattern::allowing_calls(&doubling("[a-c]")).is_ok());
         let tree = WholePattern::allowing_calls(r"(a|<\g<1>\g<1>>)").unwrap();
@@ -299,10 +297,19 @@ mod tests {
         let ring = numbered(20, |n| format!(r"(a\g<{}>?)", n % 20 + 1));
         let tables = format!(r"({}\g<1>?\g<1>?)", r"\p{L}".repeat(20));
         let (unicode, folded) = (doubling(r"\p{L}"), doubling("(?i)[a-c]"));
-        let nested = format!(r"((?i:[{}])\g<1>?)", "[0]".repeat(60));
-        for pattern in
-            [ring, chain(3_000), tables, nested, unicode, folded, doubling(&"a".repeat(1_000))]
-        {
+        let nested = format!(r"((?i:[{}])\g<1>?)", "[0]".repeat(9));
+        let [class, table] = [r"\W", r"\P{L}"].map(|it| format!(r"a\g<0>?(?i:(a\g<1>?>?{it}))"));
+        for pattern in [
+            ring,
+            chain(3_000),
+            tables,
+            nested,
+            class,
+            table,
+            unicode,
+            folded,
+            doubling(&"a".repeat(1_000)),
+        ] {
             assert_eq!(WholePattern::allowing_calls(&pattern), Err(TOO_LARGE.to_owned()));
             assert_eq!(Replacement::new(&pattern, "").err(), Some(TOO_LARGE.to_owned()));
         }

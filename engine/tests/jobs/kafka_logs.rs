@@ -10,6 +10,8 @@ use millrace_engine::log::partition_metadata::{PARTITION_METADATA, PartitionMeta
 use millrace_engine::partition::find::{Found, OffsetLookup};
 use millrace_engine::shard::call::{Isolation, OffsetSpec};
 use millrace_engine::shard::event::{Event, Job, ScrubLog};
+use millrace_engine::storage::Storage;
+use millrace_engine::wal::replay::RedoRecord;
 use millrace_formats::record::batch::BatchHeader;
 use millrace_formats::record::batches::RecordBatches;
 use millrace_formats::record::builder::{BatchOptions, single_record};
@@ -18,7 +20,8 @@ use millrace_io::Env;
 
 use crate::jobs::corruption::log_name;
 use crate::jobs::test_shard::{
-    LOG_DIR, PARTITION, TestShard, clock, file_bytes, partition_dir, run_job, settings, simulate,
+    LOG_DIR, PARTITION, TestShard, clock, file_bytes, open, open_job, partition_dir, run_job,
+    settings, simulate,
 };
 
 const WRITTEN: &[u8] = include_bytes!("../fixtures/old-formats/written.segment");
@@ -244,6 +247,19 @@ fn index_without_its_segment_proves_a_loss_in_a_log_of_kafka() {
         for _ in 0..2 {
             assert_eq!(first_offsets(&env, &[1, 2, 4]).await, [Some(1), None, Some(4)]);
         }
+    });
+}
+
+#[test]
+fn loss_before_a_segment_of_the_wal_does_not_become_a_gap_of_kafka() {
+    simulate(8, async move |env| {
+        install(&env, KAFKA, &[(0, &batches(&[0])), (2, &batches(&[2, 3]))]).await;
+        let bytes = batches(&[15]).into();
+        let redo = RedoRecord { generation: KAFKA, segment: 15, position: 0, bytes, extents: None };
+        let storage = Storage::new(env.clone(), settings(false));
+        open(&storage, open_job(1, vec![redo], 1 << 20)).await.unwrap();
+        assert_eq!(storage.corrupt_ranges(), 1);
+        assert_eq!(first_offsets(&env, &[1, 3, 4, 15]).await, [Some(2), Some(3), None, Some(15)]);
     });
 }
 

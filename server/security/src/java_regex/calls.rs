@@ -3,7 +3,6 @@
 //! The library replaces each call by a copy of the group, recursively. It limits neither its stack nor the size of the copies.
 
 use fancy_regex::Expr;
-use fancy_regex::internal::{OptimizeOptions, optimize};
 
 use super::TOO_LARGE;
 
@@ -18,37 +17,14 @@ const TABLE_WEIGHT: usize = 128;
 /// Folding the case of a class can take milliseconds. A group that calls itself once may have six such classes.
 const FOLD_WEIGHT: usize = 1024;
 
-/// The form in which a pattern is within the limits.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Fit {
-    AsWritten,
-    /// The library's optimizer turns adjacent calls of a group into one.
-    OnlyOptimized,
-}
-
 /// Follows the calls as the library would, without compiling anything.
-pub(super) fn check(pattern: &str) -> Result<Fit, &'static str> {
-    let Some(mut tree) = Expr::parse_tree(pattern).ok().filter(|it| it.contains_subroutines) else {
-        return Ok(Fit::AsWritten);
-    };
-    let Err(error) = walk(&tree.expr) else { return Ok(Fit::AsWritten) };
-    let count = groups_of(&tree.expr).len();
-    // Without this option, the whole pattern can become a group.
-    optimize(&mut tree, OptimizeOptions { find_not_empty: true });
-    // If the optimizer has copied a group, the calls reach other groups than before.
-    if groups_of(&tree.expr).len() != count {
-        return Err(error);
-    }
-    walk(&tree.expr).map(|()| Fit::OnlyOptimized)
-}
-
-fn walk(pattern: &Expr) -> Result<(), &'static str> {
+pub(super) fn check(pattern: &Expr) -> Result<(), &'static str> {
     let groups = groups_of(pattern);
     Walk { recursions: vec![0; groups.len()], groups, weight: 0 }.visit(pattern, 0)
 }
 
 /// The groups by number. The whole pattern is group 0.
-fn groups_of(pattern: &Expr) -> Vec<&Expr> {
+pub(super) fn groups_of(pattern: &Expr) -> Vec<&Expr> {
     fn collect<'a>(expr: &'a Expr, groups: &mut Vec<&'a Expr>) {
         if let Expr::Group(_) = expr {
             groups.push(expr);

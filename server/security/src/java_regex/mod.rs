@@ -4,9 +4,10 @@
 
 mod calls;
 
+use fancy_regex::internal::{OptimizeOptions, optimize};
 use fancy_regex::{Captures, CompileError, Error, Expr, Regex, RegexBuilder};
 
-use calls::Fit;
+use calls::groups_of;
 
 /// The usual limit for [`compile_within`], which is the library's limit for one automaton.
 pub const AUTOMATON_BYTES_MAX: usize = 10 << 20;
@@ -101,9 +102,16 @@ fn refuse_calls(pattern: &str) -> Result<(), String> {
 }
 
 fn build(pattern: &str, bytes_max: usize) -> Result<Regex, String> {
+    let parse = || Expr::parse_tree(pattern).map_err(|error| error.to_string());
+    let (parsed, mut optimized) = (parse()?, parse()?);
+    // Without this option, the whole pattern can become a group.
+    optimize(&mut optimized, OptimizeOptions { find_not_empty: true });
+    let is_optimized = keeps_results(&parsed.expr, &optimized.expr);
+    if parsed.contains_subroutines {
+        calls::check(if is_optimized { &optimized.expr } else { &parsed.expr })?;
+    }
     let mut builder = RegexBuilder::new(pattern);
-    // The optimizer changes results: `a*b*?a*` becomes greedy, and `(a)+b?(a)+` gets a third group.
-    builder.optimize(calls::check(pattern)? == Fit::OnlyOptimized);
+    builder.optimize(is_optimized);
     builder.max_prog_size(INSTRUCTIONS_MAX).delegate_size_limit(bytes_max);
     builder.build().map_err(|error| match error {
         // The library's message names an option that users cannot set.
@@ -112,6 +120,15 @@ fn build(pattern: &str, bytes_max: usize) -> Result<Regex, String> {
         }
         _ => error.to_string(),
     })
+}
+
+/// The library's optimizer keeps `(a+)+` from taking exponential time. But it makes `a*b*?a*` greedy, and gives `(a)+b?(a)+` a third
+/// group, which changes the numbers of all later ones.
+fn keeps_results(parsed: &Expr, optimized: &Expr) -> bool {
+    let is_lazy = |it: &Expr| matches!(it, Expr::Repeat { greedy: false, .. });
+    let has_lazy_part = |it: &Expr| matches!(it, Expr::Concat(parts) if parts.iter().any(is_lazy));
+    !parsed.has_descendant_or_self(has_lazy_part)
+        && groups_of(optimized).len() == groups_of(parsed).len()
 }
 
 /// Rewrites the escapes that mean something else in Java, where classes such as `\w` have only ASCII characters.
@@ -317,8 +334,8 @@ mod tests {
 
     #[test]
     fn calls_are_measured_as_they_are_compiled() {
-        let deep = WholePattern::allowing_calls(r"(ab*(?:b*(?:b*(?:\g<1>)?b*)?b*)?b*)").unwrap();
-        assert_eq!(deep.matches("abab"), Ok(true));
+        let deepened = WholePattern::allowing_calls(r"(ab*(?:b*(?:b*(?:\g<1>)?b*)?b*)?b*)");
+        assert_eq!(deepened, Err(TOO_LARGE.to_owned()));
         let shifted = WholePattern::allowing_calls(r"(a)+b?(a)+(c\g<4>?-\g<4>?)(z)").unwrap();
         assert_eq!(shifted.matches("aacz-zz"), Ok(true));
         let both = WholePattern::allowing_calls(r"(a|<\g<1>\g<1>>)(b)+c?(b)+");
@@ -334,6 +351,12 @@ mod tests {
             let rule = Replacement::new(pattern, replacement).unwrap();
             assert_eq!(rule.apply(text, false).as_deref(), Ok(expected));
         }
+    }
+
+    #[test]
+    fn nested_repeats_do_not_reach_the_limit_of_backtracking() {
+        let pattern = WholePattern::new("CN=(?!admin)([a-z.-]+)+,OU=(.*?),O=a").unwrap();
+        assert_eq!(pattern.matches("CN=kafka-client-orders.prod.example.com,O=a"), Ok(false));
     }
 
     #[test]

@@ -241,11 +241,7 @@ async fn recover(
         (log.sealed, log.active, log.state, log.unrecoverable_tail);
     let end = state.next_offset;
     if !is_strict {
-        // This broker began a segment that only the write-ahead log has, so what is missing before it was lost.
-        let own = input.redo.keys().find(|base| Some(*base) > listing.segments.last());
-        let kafka_end = own.map_or(end, |base| end.min(base.saturating_sub(1)));
-        record_gaps_end(storage, dir, metadata, gaps_end.min(kafka_end).max(state.gaps_end))
-            .await?;
+        record_gaps_end(storage, dir, metadata, input.recovered_gaps_end(&state)).await?;
     }
     let first = sealed.first().map_or(active.base_offset, |segment| segment.base_offset);
     let log_start_offset = log_start_offset.unwrap_or(0).max(first.min(remote_start)).min(end);

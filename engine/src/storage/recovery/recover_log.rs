@@ -87,6 +87,14 @@ impl RecoveryInput {
         let truncated = Some(self.end_offset_max).filter(|end| *end != Offset::MAX);
         self.gaps_end.max(self.recovery_point.max(truncated).unwrap_or_default())
     }
+
+    /// The offset up to which later starts accept gaps in the recovered log.
+    pub(super) fn recovered_gaps_end(&self, state: &LogState) -> Offset {
+        // This broker began a segment that only the write-ahead log has, so what is missing before it was lost.
+        let own = self.redo.keys().find(|base| Some(*base) > self.segments.last());
+        let before_own = own.map_or(Offset::MAX, |base| base.saturating_sub(1));
+        self.gaps_end.min(before_own).min(state.next_offset).max(state.gaps_end)
+    }
 }
 
 /// A log after recovery.

@@ -126,7 +126,7 @@ pub struct Cluster {
     metadata: ClusterMetadata,
     coordinators: BTreeMap<String, Node>,
     /// Selects the broker for requests that any broker can answer. It advances when that broker fails.
-    rotation: usize,
+    pub(crate) rotation: usize,
     /// No bootstrap address resolves, which Kafka's clients do not retry either.
     is_unresolvable: bool,
     /// No request waits beyond this time.

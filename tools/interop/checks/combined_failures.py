@@ -13,8 +13,8 @@ from cluster import CombinedNode
 from network import Network
 
 from . import confluent
-from .cluster import ROUNDS, SETTINGS
-from .cluster_failures import Failures
+from .cluster import ROUNDS, SETTINGS, wait_in_sync
+from .cluster_failures import RECOVERY_SECONDS, Failures
 from .controllers import IDS, SHORT_SESSIONS, three_nodes, unfenced, wait_for_brokers, wait_for_voters
 from .idempotent_producers import Process
 
@@ -24,6 +24,7 @@ PASSES = max(2, ROUNDS // 10) if IS_LONG or ROUNDS else 1
 COMMITS_MIN = 10
 # How long a fenced node stays frozen or isolated. Requests and transactions time out after 30 s.
 UNAWARE_SECONDS_MAX = 2 if PASSES == 1 else 40
+NODE_SETTINGS = {**SETTINGS, **SHORT_SESSIONS, "millrace.shards": 2, "transaction.state.log.num.partitions": 4}
 
 
 def commits_of(checker: Process) -> list[int]:
@@ -34,10 +35,10 @@ def commits_of(checker: Process) -> list[int]:
 class Checker:
     """Runs random transactions until it is stopped, and then checks their history."""
 
-    def __init__(self, context: Context, seed: int) -> None:
+    def __init__(self, context: Context, seed: int, bootstrap: str = "") -> None:
         self.report = context.work / f"checker-{seed}.json"
         self.client = Process(context, f"checker-{seed}", [
-            context.target.binary.with_name("millrace-bench"), "verify", "--transactions", "--bootstrap", context.bootstrap,
+            context.target.binary.with_name("millrace-bench"), "verify", "--transactions", "--bootstrap", bootstrap or context.bootstrap,
             "--replication-factor", len(IDS), "--duration", "24h", "--retry-timeout", "180s", "--seed", seed, "--json", self.report])
 
     def commits(self) -> list[int]:
@@ -127,8 +128,7 @@ class NodeFailures(Failures):
 @check("controllers: the transaction checker finds no anomaly while combined nodes are killed, frozen and isolated",
        needs=("venv", "network"), stage=FRESH, targets=("millrace",), seconds=400 if PASSES == 1 else 900 * PASSES, quick=False)
 def transactions(context: Context) -> None:
-    settings = {**SETTINGS, **SHORT_SESSIONS, "millrace.shards": 2, "transaction.state.log.num.partitions": 4}
-    with three_nodes(context, settings, network=Network()) as cluster:
+    with three_nodes(context, NODE_SETTINGS, network=Network()) as cluster:
         cluster.start()
         commits = 0
         for seed in range(SEED, SEED + PASSES):
@@ -140,3 +140,22 @@ def transactions(context: Context) -> None:
         context.note(f"{commits} commits")
         codes = cluster.stop()
         expect(codes == dict.fromkeys(IDS, 0), f"exit codes: {codes}")
+
+
+@check("controllers: the transaction checker leaves its first broker when that has lost its link to the active controller",
+       needs=("venv", "network"), stage=FRESH, targets=("millrace",), seconds=600, long=True)
+def deposed_first_broker(context: Context) -> None:
+    """That broker still answers, and names itself as leader and coordinator."""
+    with three_nodes(context, NODE_SETTINGS, network=Network()) as cluster:
+        cluster.start()
+        wait_for_brokers(cluster)
+        active = cluster.active_controller()
+        deposed, other = (node for node in cluster.nodes if node is not active)
+        checker = Checker(context, SEED, ",".join(node.bootstrap for node in (deposed, other, active)))
+        checker.expect_progress("start")
+        cluster.network.cut(deposed.host, active.host)
+        confluent.until(lambda: deposed.id not in unfenced(active), f"node {deposed.id} is not fenced", 90)
+        context.note(f"progress after {checker.expect_progress('the first broker is fenced'):.0f} s")
+        cluster.network.mend()
+        wait_in_sync(context, "afterwards", RECOVERY_SECONDS, answers=10)
+        checker.finish()

@@ -84,6 +84,8 @@ impl<T: Transport> Router<T> {
             );
             if !is_busy {
                 self.addresses.clear();
+                // A broker that cannot reach the controllers still names itself as leader and coordinator.
+                self.transport.switch_broker();
                 self.uncertain_attempts += 1;
             }
             let waited = self.transport.elapsed().saturating_sub(began);

@@ -22,6 +22,9 @@ pub trait Transport {
         request: &R,
     ) -> impl Future<Output = Result<R::Response, RequestError>>;
 
+    /// Sends the next requests for any broker to another one. A transport that chooses at random has nothing to do.
+    fn switch_broker(&mut self) {}
+
     /// Waits.
     fn sleep(&self, time: Duration) -> impl Future<Output = ()>;
 
@@ -53,6 +56,10 @@ impl Transport for Cluster {
             Some(address) => self.with_broker(address, exchange),
             None => self.with_any_broker(exchange),
         }
+    }
+
+    fn switch_broker(&mut self) {
+        self.rotation += 1;
     }
 
     async fn sleep(&self, time: Duration) {

@@ -83,9 +83,7 @@ impl<T: Transport> Router<T> {
                 Some(ErrorCode::ConcurrentTransactions | ErrorCode::UnstableOffsetCommit)
             );
             if !is_busy {
-                self.addresses.clear();
-                // A broker that cannot reach the controllers still names itself as leader and coordinator.
-                self.transport.switch_broker();
+                self.forget_addresses();
                 self.uncertain_attempts += 1;
             }
             let waited = self.transport.elapsed().saturating_sub(began);
@@ -102,6 +100,8 @@ impl<T: Transport> Router<T> {
     /// Makes the next requests look up their brokers again.
     pub(crate) fn forget_addresses(&mut self) {
         self.addresses.clear();
+        // A broker that cannot reach the controllers still names itself as leader and coordinator.
+        self.transport.switch_broker();
     }
 
     /// Returns the address of a broker. If it is not known, asks any broker.

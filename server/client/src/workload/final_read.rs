@@ -93,3 +93,120 @@ impl TransactionWorkload {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::any::Any;
+    use std::cell::Cell;
+
+    use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
+    use millrace_formats::types::Uuid;
+    use millrace_protocol::messages::fetch::{
+        FetchResponse, FetchResponsePartition, FetchResponseTopic,
+    };
+    use millrace_protocol::messages::metadata::{
+        MetadataResponse, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
+    };
+    use millrace_protocol::messages::{FetchRequest, Request};
+
+    use super::*;
+    use crate::transaction_requests::TransactionProtocol;
+    use crate::transactions::transport::complete;
+    use crate::workload::encode_value;
+
+    /// Two brokers that both name themselves as the leader. Only broker 1 has the record.
+    #[derive(Default)]
+    struct DeposedFirstBroker {
+        asked: i32,
+        now: Cell<Duration>,
+    }
+
+    impl DeposedFirstBroker {
+        fn metadata(&self) -> MetadataResponse {
+            let broker =
+                |id| MetadataResponseBroker { node_id: id, port: id, ..Default::default() };
+            let (leader_id, leader_epoch) = (self.asked, self.asked);
+            let topic = MetadataResponseTopic {
+                name: Some("in".into()),
+                topic_id: Uuid(7),
+                partitions: vec![MetadataResponsePartition {
+                    leader_id,
+                    leader_epoch,
+                    ..Default::default()
+                }],
+                ..Default::default()
+            };
+            let brokers = vec![broker(0), broker(1)];
+            MetadataResponse { brokers, topics: vec![topic], ..Default::default() }
+        }
+    }
+
+    fn fetch(address: Option<&str>, request: &FetchRequest) -> FetchResponse {
+        let end = i64::from(address == Some(":1"));
+        let records = (request.topics[0].partitions[0].fetch_offset < end).then(|| {
+            let mut batch = BatchBuilder::new(BatchOptions::default());
+            batch.push(0, None, Some(&encode_value(5)), &[]).unwrap();
+            batch.finish().into()
+        });
+        let partitions = vec![FetchResponsePartition {
+            high_watermark: end,
+            last_stable_offset: end,
+            records,
+            ..Default::default()
+        }];
+        let responses = vec![FetchResponseTopic { partitions, ..Default::default() }];
+        FetchResponse { responses, ..Default::default() }
+    }
+
+    impl Transport for DeposedFirstBroker {
+        async fn call<R: Request + Clone + 'static>(
+            &mut self,
+            address: Option<&str>,
+            _: i16,
+            request: &R,
+        ) -> Result<R::Response, RequestError> {
+            let response: Box<dyn Any> = match (request as &dyn Any).downcast_ref() {
+                Some(request) => Box::new(fetch(address, request)),
+                None => Box::new(self.metadata()),
+            };
+            Ok(*response.downcast().unwrap())
+        }
+
+        fn switch_broker(&mut self) {
+            self.asked = 1 - self.asked;
+        }
+
+        async fn sleep(&self, time: Duration) {
+            self.now.set(self.now.get() + time);
+        }
+
+        fn elapsed(&self) -> Duration {
+            self.now.get()
+        }
+
+        fn unix_ms(&self) -> i64 {
+            0
+        }
+
+        fn request_timeout(&self) -> Duration {
+            Duration::MAX
+        }
+
+        fn is_interrupted(&self) -> bool {
+            false
+        }
+    }
+
+    #[test]
+    fn records_that_a_deposed_leader_lacks_are_read_from_its_successor() {
+        let timeout = Duration::from_secs(60);
+        let workload =
+            TransactionWorkload::new((["in", "out"], 1), 1, TransactionProtocol::V1, timeout);
+        let mut router = Router::new(DeposedFirstBroker::default(), timeout);
+        let steps = complete(workload.read_partition(&mut router, 0, 1)).unwrap().steps;
+        assert!(
+            matches!(&steps[..], [Step::Poll { records, .. }, Step::ReachEnd { high_watermark: 1, .. }] if records == &[(0, 5)]),
+            "{steps:?}"
+        );
+    }
+}

@@ -124,6 +124,20 @@ pub fn directory_name(topic: &str, partition: i32) -> String {
     format!("{topic}-{partition}")
 }
 
+const PLACEHOLDER_PREFIX: &str = "millrace-placeholder-";
+
+/// The empty file that repeats the offset of a placeholder in a transaction index.
+#[must_use]
+pub fn placeholder_file_name(offset: Offset) -> String {
+    format!("{PLACEHOLDER_PREFIX}{offset}")
+}
+
+/// The offset in such a name. None if it is another file.
+#[must_use]
+pub fn parse_placeholder_file(name: &str) -> Option<Offset> {
+    name.strip_prefix(PLACEHOLDER_PREFIX)?.parse().ok()
+}
+
 /// The name that a partition's directory gets when it has another use than its log. `unique` tells
 /// it from earlier ones; a long topic name is cut so that the whole fits into a file name.
 #[must_use]

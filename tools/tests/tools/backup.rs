@@ -397,3 +397,12 @@ fn a_path_that_reaches_a_used_directory_through_a_new_one_is_refused() {
     assert_error(backup(&broker.log_dirs(), &target, VERBOSE, &mut io::sink()), "is not empty");
     assert_eq!((files(&used), files(&used.join("orders-0"))), before);
 }
+
+#[test]
+fn the_file_of_a_placeholder_is_restored() {
+    let broker = Broker::new();
+    broker.first.write_partition_file("millrace-placeholder-3", b"");
+    broker.back_up();
+    broker.expect_restored(0, &whole_log());
+    assert!(broker.restored_dirs()[0].join("orders-0/millrace-placeholder-3").exists());
+}

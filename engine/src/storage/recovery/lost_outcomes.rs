@@ -13,6 +13,7 @@ use millrace_formats::types::Offset;
 use millrace_io::EnvFile;
 
 use crate::log::corruption::{CorruptRange, PossibleMarkers};
+use crate::log::file_names::placeholder_file_name;
 use crate::log::transaction_index::{AbortedTransaction, ending_from, sort_by_marker};
 use crate::shard::event::StorageError;
 use crate::storage::integrity::verify_segment::SuspectSegment;
@@ -22,15 +23,8 @@ use crate::storage::scheduler::partition_dirs::PartitionDir;
 use crate::storage::write::seal::replace_file;
 use crate::storage::{Storage, none_if_missing, storage_error};
 
-const FILE_PREFIX: &str = "millrace-placeholder-";
-
-/// The offset in the name of the file of a placeholder. None if it is another file.
-pub(super) fn parse_placeholder_file(name: &str) -> Option<Offset> {
-    name.strip_prefix(FILE_PREFIX)?.parse().ok()
-}
-
 fn placeholder_path(dir: &PartitionDir, offset: Offset) -> PathBuf {
-    dir.path.join(format!("{FILE_PREFIX}{offset}"))
+    dir.path.join(placeholder_file_name(offset))
 }
 
 /// The entry whose marker is at this offset.
@@ -128,7 +122,7 @@ impl Storage {
         let mut all = input.transaction_indexes.placeholders.clone();
         let first = input.segments.first().copied().unwrap_or(Offset::MAX);
         self.remove_placeholder_files(dir, all.range(..first).copied()).await?;
-        // A backup and a move to another log directory keep only the indexes.
+        // A move to another log directory keeps only the indexes, and a full disk may have had no room for a file.
         for &base_offset in &input.transaction_indexes.segments {
             let add = |entries: &[AbortedTransaction]| {
                 all.extend(

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use millrace_formats::types::{Generation, LeaderEpoch, LogId, Offset, TopicId};
 
 use crate::log::end_mark::MARK_KEY;
-use crate::log::file_names::{FileKind, FileState, LogFileName};
+use crate::log::file_names::{FileKind, FileState, LogFileName, parse_placeholder_file};
 use crate::log::first_segment::FirstSegment;
 use crate::log::offset_gaps;
 use crate::log::partition_metadata::{LogChange, PARTITION_METADATA, PartitionMetadata};
@@ -25,7 +25,6 @@ use crate::storage::read_error;
 use crate::storage::recovery::epoch_file::{read_epochs, trim_epochs, update_epochs};
 use crate::storage::recovery::generation::{StatedLog, begin_generation, log_start};
 use crate::storage::recovery::kafka_swap::complete_kafka_swap;
-use crate::storage::recovery::lost_outcomes::parse_placeholder_file;
 use crate::storage::recovery::recover_log::RecoveryInput;
 use crate::storage::recovery::recover_log::group_by_segment;
 use crate::storage::recovery::tiered_log::{

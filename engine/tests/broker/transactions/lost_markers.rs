@@ -138,7 +138,7 @@ fn later_segments_are_indexed_again_if_the_restored_one_brings_its_own_index() {
 }
 
 #[test]
-fn a_start_replaces_the_file_of_a_placeholder_that_a_backup_has_left_out() {
+fn a_start_replaces_the_file_of_a_placeholder_that_a_move_has_left_out() {
     let mut log = Log::new(&[PLAIN, WRITE, COMMIT], &[]).without_indexes();
     log.append(&[WRITE, ABORT]);
     remove_file(&log.sim, path(&format!("orders-0/millrace-placeholder-{}", log.corrupt)));

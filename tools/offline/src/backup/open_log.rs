@@ -6,7 +6,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use millrace_engine::log::file_names::{FileKind, FileState, LogFileName};
+use millrace_engine::log::file_names::{FileKind, FileState, LogFileName, parse_placeholder_file};
 use millrace_engine::log::partition_metadata::{LogChange, PARTITION_METADATA, PartitionMetadata};
 use millrace_engine::partition::epochs;
 use millrace_formats::types::Offset;
@@ -61,7 +61,9 @@ impl OpenLog {
                 break;
             }
         }
-        for name in [epochs::FILE_NAME, "quorum-state"] {
+        let mut names = if_present(dir, list(dir))?.unwrap_or_default();
+        names.retain(|name| parse_placeholder_file(name).is_some());
+        for name in names.iter().map(String::as_str).chain([epochs::FILE_NAME, "quorum-state"]) {
             log.files.extend(open_if_present(&dir.join(name))?.map(|file| (name.to_owned(), file)));
         }
         // A listing may have any of the segments that were created meanwhile, and lack an earlier one of them.

@@ -52,15 +52,22 @@ fn new_partitions_avoid_a_broker_that_is_full() {
     let port = unused_port();
     let voters = format!("controller.quorum.voters=0@127.0.0.1:{port}");
     let cluster = settings(0, &[port]);
-    let own =
-        vec!["millrace.controller.quorum.enable=true", &voters, "millrace.partitions.max=100"];
+    let own = vec![
+        "millrace.controller.quorum.enable=true",
+        &voters,
+        "millrace.partitions.max=100",
+        "broker.rack=a",
+    ];
     let full = Broker::start("full-broker", &[texts(&cluster), own].concat());
     let create = |topic, partitions, replicas| {
         full.connect().call(&create_topic(topic, partitions, replicas), 7).topics[0].error_code
     };
     assert_eq!(create("a", 100, 1), 0);
-    let role = ["process.roles=broker", "node.id=1", "controller.listener.names=C", &voters];
-    let _other = Broker::start("empty-broker", &role);
+    let _others = ["node.id=1", "node.id=2"].map(|id| {
+        let role =
+            ["process.roles=broker", id, "controller.listener.names=C", &voters, "broker.rack=b"];
+        Broker::start(&format!("empty-broker-{}", &id[8..]), &role)
+    });
     wait_until(|| create("b", 4, 1) == 0);
-    assert_eq!(create("c", 1, 2), ErrorCode::PolicyViolation.code());
+    assert_eq!(create("c", 1, 2), ErrorCode::PolicyViolation.code(), "it would be in one rack");
 }

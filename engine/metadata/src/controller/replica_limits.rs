@@ -1,6 +1,6 @@
 //! Refuses replicas for which a broker has no memory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_base::limits::PARTITIONS_MAX;
 use millrace_formats::types::NodeId;
@@ -8,6 +8,7 @@ use millrace_formats::types::NodeId;
 use super::assignment::place_replicas;
 use super::error::ControllerError;
 use super::{Controller, topic_name};
+use crate::cluster::Cluster;
 use crate::image::MetadataImage;
 use crate::record::FeatureRange;
 
@@ -30,6 +31,17 @@ struct Excess {
     broker: NodeId,
     total: usize,
     limit: usize,
+}
+
+/// The fewest racks of any partition, and the fewest replicas on active brokers.
+fn least_redundancy(cluster: &Cluster, partitions: &[Vec<NodeId>]) -> (usize, usize) {
+    let least =
+        |count: &dyn Fn(&Vec<NodeId>) -> usize| partitions.iter().map(count).min().unwrap_or(0);
+    let rack = |id: &NodeId| cluster.broker(*id).map(|broker| &broker.rack);
+    (
+        least(&|replicas| BTreeSet::from_iter(replicas.iter().map(rack)).len()),
+        least(&|replicas| replicas.iter().filter(|id| cluster.is_active(**id)).count()),
+    )
 }
 
 impl Controller {
@@ -66,7 +78,8 @@ impl Controller {
         )))
     }
 
-    /// Spreads the replicas of new partitions, without the brokers that have no memory for their part if enough others remain.
+    /// Spreads the replicas of new partitions, without the brokers that have no memory for their part. If that would cost a partition
+    /// a rack or a running replica, they stay in the result, and the check refuses it.
     ///
     /// # Errors
     /// As [`place_replicas`].
@@ -80,14 +93,22 @@ impl Controller {
         let place = |full: &[NodeId]| {
             place_replicas(&image.cluster, full, start, count, replication_factor)
         };
-        let mut full = Vec::new();
-        let mut placed = place(&full)?;
-        while let Some(excess) = self.first_excess(image, topic, placed.iter().flatten()) {
+        let (mut full, usual) = (Vec::new(), place(&[])?);
+        let (racks, running) = least_redundancy(&image.cluster, &usual);
+        let mut others = None;
+        while let Some(excess) =
+            self.first_excess(image, topic, others.as_ref().unwrap_or(&usual).iter().flatten())
+        {
             full.push(excess.broker);
-            let Ok(others) = place(&full) else { break };
-            placed = others;
+            others = place(&full).ok().filter(|placed| {
+                let least = least_redundancy(&image.cluster, placed);
+                least.0 >= racks && least.1 >= running
+            });
+            if others.is_none() {
+                break;
+            }
         }
-        Ok(placed)
+        Ok(others.unwrap_or(usual))
     }
 
     fn first_excess<'a>(

@@ -76,7 +76,8 @@ fn volume_with(root: &Path, dir: impl AsRef<Path>) -> Option<PathBuf> {
 
 /// Whether the directory is on a volume that outlives the container. The image's own volume may be anonymous, and `/tmp` in memory.
 fn is_persistent(root: &Path, dir: &Path) -> bool {
-    let volume = dir.strip_prefix(root).ok().and_then(|dir| volume_with(root, dir));
+    let below = dir.strip_prefix(root).ok().filter(|dir| !dir.iter().any(|part| part == ".."));
+    let volume = below.and_then(|dir| volume_with(root, dir));
     volume.is_some_and(|it| it != root.join(DATA_VOLUME) && it != root.join("tmp"))
 }
 
@@ -96,15 +97,26 @@ pub(super) fn check(root: &Path, config: &BrokerConfig) -> Result<(), ConfigErro
         );
         return Err(ConfigErrors::of_file(VARIABLE, message));
     }
-    if let Some(dir) =
-        dirs.iter().find(|dir| !dir.starts_with(&volume) && !is_persistent(root, dir))
-    {
-        let (volume, dir, usual) = (volume.display(), dir.display(), usual.display());
+    let is_inside = |dir: &Path| dir.starts_with(&volume) && !dir.iter().any(|part| part == "..");
+    let variable_of = |dir: &PathBuf| match dir {
+        _ if config.wal_dirs.contains(dir) => "KAFKA_MILLRACE_WAL_DIRS",
+        _ if config.log_dirs.contains(dir) => VARIABLE,
+        _ => "KAFKA_METADATA_LOG_DIR",
+    };
+    let mut all = dirs.iter().copied().chain(&config.wal_dirs);
+    if let Some(dir) = all.find(|dir| !is_inside(dir) && !is_persistent(root, dir)) {
+        let remedy = match dirs.iter().any(|dir| is_inside(dir)) {
+            true => "mount a volume for it that outlives the container".to_owned(),
+            false => format!(
+                "move any data from there to {} and set this to it, or mount only /bitnami/kafka/config if it has a volume of its own",
+                usual.display()
+            ),
+        };
+        let (volume, shown) = (volume.display(), dir.display());
         let message = format!(
-            "{dir} is outside the volume at {volume}, and may be removed with the container: move any data from there to {usual} \
-             and set this to it, or mount only /bitnami/kafka/config if {dir} has a volume of its own"
+            "{shown} is outside the volume at {volume}, and may be removed with the container: {remedy}"
         );
-        return Err(ConfigErrors::of_file(VARIABLE, message));
+        return Err(ConfigErrors::of_file(variable_of(dir), message));
     }
     let Some(dir) = dirs.iter().find(|dir| dir.starts_with(&volume)) else { return Ok(()) };
     let meta = dir.join(META_PROPERTIES);

@@ -119,6 +119,10 @@ fn volume_stays_unused_only_if_it_is_empty_and_the_data_have_another_one() {
     }
     let both = format!("{},{}", in_dir("bitnami/kafka/data"), root.join("x").display());
     assert_refused(&root, &[&both], "x is outside the volume");
+    assert_refused(&root, &[&both], "mount a volume for it");
+    assert_refused(&root, &[&in_dir("bitnami/kafka/../x")], "is outside the volume");
+    let wal = format!("KAFKA_MILLRACE_WAL_DIRS={}", root.join("wal").display());
+    assert_refused(&root, &[&wal], "KAFKA_MILLRACE_WAL_DIRS: ");
     let persistent = ["data/logs", "bitnami/kafka/logs"];
     for dir in persistent {
         assert_eq!(config(&root, &[&in_dir(dir)]).log_dirs, [root.join(dir)]);

@@ -138,4 +138,9 @@ def described_sasl(context: Context) -> None:
                        "listener.name.sasl_plaintext.plain.sasl.jaas.config": jaas("PLAIN", user_paula=SECRET)}
     with kafka:
         found = migrate(kafka.bootstrap)
+        with Client(kafka) as client:
+            name = "listener.name.sasl_plaintext.plain.sasl.jaas.config"
+            expect(client.alter(BROKER_RESOURCE, "1", name, jaas("PLAIN", user_peter=SECRET)) == 0, "Kafka refuses the dynamic setting")
+        remedy = f"--delete-config {name}"
+        confluent.until(lambda: remedy in str(migrate(kafka.bootstrap)), "a hidden dynamic login has no remedy")
     expect_findings(found, "unknown", "broker 1: listener.name.sasl_plaintext.plain.sasl.jaas.config")

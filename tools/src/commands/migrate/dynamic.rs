@@ -19,8 +19,15 @@ pub(super) fn check(config: BrokerConfig, described: &Described, report: &mut Re
         let values = values.iter().map(|(name, value)| {
             let value = value.clone().unwrap_or_else(|| {
                 let message = format!("{name}: the broker does not reveal its value");
-                // No option of the command could supply it.
-                report.add(Severity::Warning, DYNAMIC, message).item(&broker);
+                if is_sasl(name) {
+                    report.add(Severity::NotChecked, DYNAMIC, message).item(&broker).remedy(format!(
+                        "millrace does not start if it differs from server.properties: put it there, and delete it with \
+                         `kafka-configs --alter --delete-config {name}`"
+                    ));
+                } else {
+                    // No option of the command could supply it.
+                    report.add(Severity::Warning, DYNAMIC, message).item(&broker);
+                }
                 // A value that differs from the file may be refused, which would be a guess.
                 let of_file = config.settings.unknown().find(|(key, _)| key == name).map(|it| it.1);
                 of_file
@@ -45,7 +52,8 @@ pub(super) fn check(config: BrokerConfig, described: &Described, report: &mut Re
         overrides = rest;
     }
     let current = rules.current(&overrides);
-    for name in names(&overrides) {
+    let is_hidden = |name: &str| described.own.get(name).is_some_and(Option::is_none);
+    for name in names(&overrides).filter(|name| !(is_sasl(name) && is_hidden(name))) {
         let base = name.strip_prefix("listener.name.").and_then(|it| it.split_once('.'));
         let status = definitions::find(base.map_or(name, |(_, base)| base)).map(|it| it.status);
         let (severity, reason) = match status {
@@ -59,6 +67,10 @@ pub(super) fn check(config: BrokerConfig, described: &Described, report: &mut Re
         };
         report.add(severity, DYNAMIC, format!("{name}: {reason}")).item(&broker);
     }
+}
+
+fn is_sasl(name: &str) -> bool {
+    name.split('.').any(|part| part == "sasl")
 }
 
 fn names(overrides: &BrokerOverrides) -> impl Iterator<Item = &str> {

@@ -158,11 +158,14 @@ impl DirLocks {
         Ok(Self { locks, failed_log_dirs })
     }
 
-    /// Writes the list for [`listed_log_dirs`] into the lock files. Call it once the broker has accepted these directories.
-    pub fn write_list(&self, log_dirs: &[PathBuf]) {
+    /// Writes the list for [`listed_log_dirs`] into the lock files. Until the broker has accepted these directories, they may be a mistake,
+    /// so only a file without a list gets them.
+    pub fn write_list(&self, log_dirs: &[PathBuf], are_accepted: bool) {
         let paths = log_dirs.iter().filter(|_| log_dirs.len() > 1).flat_map(std::path::absolute);
         let list = Vec::from_iter(paths.flat_map(|it| [it.as_os_str().as_bytes(), b"\n"].concat()));
-        for lock in self.locks.iter().take(log_dirs.len() - self.failed_log_dirs.len()) {
+        let locks = self.locks.iter().take(log_dirs.len() - self.failed_log_dirs.len());
+        let is_empty = |lock: &DirLock| fstat(&*lock.file).is_ok_and(|it| it.st_size == 0);
+        for lock in locks.filter(|lock| are_accepted || is_empty(lock)) {
             // The broker has to start on a full disk.
             if let Err(error) = lock.replace_content(&list) {
                 tracing::warn!(%error, "cannot list the log directories in .lock");

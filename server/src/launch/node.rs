@@ -193,9 +193,14 @@ impl Node<'_> {
                 tracing::info!("{error}");
                 return Ok(());
             }
+            Err(error) if matches!(error.downcast_ref(), Some(BootError::Storage(_))) => {
+                // `repair` has to read all of them.
+                locks.write_list(&self.config.log_dirs, false);
+                return Err(engine_error(error));
+            }
             started => started.map_err(engine_error)?,
         };
-        locks.write_list(&self.config.log_dirs);
+        locks.write_list(&self.config.log_dirs, true);
         // The registration can succeed although the cancellation is already stopping the shards.
         let is_stopping = signals.shutdown.has_started() && is_cancelled();
         let listening = if is_stopping { Ok(()) } else { wait_for_listeners(reports, shards) };

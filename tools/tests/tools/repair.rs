@@ -224,7 +224,8 @@ fn offsets_that_a_group_has_consumed_are_not_assigned_again() {
         let (test_log_dir, other) = (TestLogDir::new(), TestLogDir::new());
         let first = if is_elsewhere { &other } else { &test_log_dir };
         let log_dirs = [other.path.clone(), test_log_dir.path.clone()];
-        DirLocks::acquire(&log_dirs).unwrap().write_list(&log_dirs);
+        DirLocks::acquire(&log_dirs).unwrap().write_list(&log_dirs, false);
+        DirLocks::acquire(&log_dirs[1..]).unwrap().write_list(&log_dirs[1..], false);
         write_recovery_point(&test_log_dir, 2 * SEGMENT_RECORDS);
         let mut commits = Vec::new();
         for (at, (group, offset)) in (0..).zip([("behind", 3), ("ahead", 55), ("absurd", i64::MAX)])
@@ -279,7 +280,7 @@ fn offsets_that_a_group_has_consumed_are_not_assigned_again() {
 fn a_lost_end_is_not_repaired_while_another_log_directory_is_missing() {
     let (test_log_dir, other) = (TestLogDir::new(), TestLogDir::new());
     let log_dirs = [test_log_dir.path.clone(), other.path.clone()];
-    DirLocks::acquire(&log_dirs).unwrap().write_list(&log_dirs);
+    DirLocks::acquire(&log_dirs).unwrap().write_list(&log_dirs, true);
     drop(other);
     write_recovery_point(&test_log_dir, 2 * SEGMENT_RECORDS);
     test_log_dir.write_log(SEGMENT_RECORDS, &[]);

@@ -11,6 +11,7 @@ mod compare;
 mod console_viewer;
 mod exit_status;
 mod greedy_client;
+mod growth;
 mod measure;
 mod memory_warmer;
 mod perf_tools;
@@ -31,6 +32,7 @@ mod terminal;
 mod tiering;
 mod units;
 mod verify;
+mod wait;
 mod wire;
 mod workload;
 
@@ -89,6 +91,7 @@ fn execute(args: Vec<OsString>) -> Result<ExitCode, CommandError> {
         Command::Compare(args) => args.execute(),
         Command::Clusters(args) => args.execute(),
         Command::Restarts(args) => args.execute(),
+        Command::Growth(args) => args.execute(),
         Command::StreamsGroups(args) => args.execute(),
         Command::Mirroring(args) => args.execute(),
         Command::Scrapes(args) => args.execute(),

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use millrace_client::admin::OffsetSpec;
 use millrace_client::blocking_client::BlockingClient;
 use millrace_client::error_code;
@@ -95,7 +96,16 @@ pub fn append_to_each(
 ) -> Result<(), RequestError> {
     let (now_ms, value) = (Clock::start().unix_ms(0), [0; RECORD_BYTES]);
     let batch = single_record(BatchOptions::default(), now_ms, None, Some(&value));
-    let batch = batch.expect("a small record fits into a batch");
+    append_batch_to_each(client, topic, indexes, &batch.expect("a small record fits into a batch"))
+}
+
+/// The same with any batch.
+pub fn append_batch_to_each(
+    client: &mut BlockingClient,
+    topic: &str,
+    indexes: &[i32],
+    batch: &Bytes,
+) -> Result<(), RequestError> {
     let partition = |index: &i32| ProduceRequestPartition {
         index: *index,
         records: Some(batch.clone().into()),

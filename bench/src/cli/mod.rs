@@ -6,6 +6,7 @@ pub mod baseline;
 pub mod clusters;
 pub mod compare;
 pub mod disk_limits;
+pub mod growth;
 pub mod knee;
 pub mod load;
 pub mod memory_warmer;
@@ -48,6 +49,8 @@ pub enum Command {
     Clusters(Box<clusters::ClustersArgs>),
     /// Compares how long brokers with many partitions take to recover from a crash, to stop and to start.
     Restarts(Box<restarts::RestartsArgs>),
+    /// Measures the CPU time and the memory of a broker with many of one thing, and with ten times as many.
+    Growth(Box<growth::GrowthArgs>),
     /// Compares the time, CPU time and memory that brokers need to coordinate streams groups.
     StreamsGroups(Box<streams_groups::StreamsGroupsArgs>),
     /// Measures how long a scrape of the metrics takes with many partitions.

@@ -46,7 +46,7 @@ impl Figures {
 }
 
 impl Unit {
-    fn format(self, value: f64) -> String {
+    pub fn format(self, value: f64) -> String {
         match self {
             Self::Seconds => format::micros(value * 1e6),
             Self::Bytes => format!("{:.1} MiB", value / f64::from(1 << 20)),

@@ -33,7 +33,7 @@ pub fn create(address: &str, count: u32) -> Result<(), RequestError> {
 
 /// The first ACL allows the load. One in a hundred of the others gives another user the same topics, and the rest name other
 /// topics, half of them by a prefix.
-fn acl(index: u32) -> CreateAclsRequestCreation {
+pub fn acl(index: u32) -> CreateAclsRequestCreation {
     let user = if index == 0 { "User:*".to_owned() } else { format!("User:service-{index}") };
     let (topic, pattern) = match index % 100 {
         0 => (wire::TOPIC_PREFIX.to_owned(), PATTERN_PREFIXED),

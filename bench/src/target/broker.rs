@@ -240,7 +240,7 @@ impl BrokerProcess {
     }
 
     /// The nodes, and the processes that they have started.
-    fn pids(&self) -> Vec<u32> {
+    pub fn pids(&self) -> Vec<u32> {
         let nodes = self.nodes.iter().map(Node::pid);
         nodes.clone().chain(nodes.flat_map(process::children)).collect()
     }

@@ -8,4 +8,3 @@ mod segment_records;
 pub mod starts;
 pub mod table;
 pub mod uploads;
-mod wait;

@@ -9,7 +9,6 @@ use super::plan::Plan;
 use super::remote_topic::{RemoteTopic, fetch};
 use super::s3_server::Bucket;
 use super::table::{Figures, Table};
-use super::wait::wait_for;
 use crate::cli::load::LoadArgs;
 use crate::cli::target::await_idle_disks;
 use crate::clock::{Clock, sleep};
@@ -18,6 +17,7 @@ use crate::measure::process::cpu_us_of_all;
 use crate::sys;
 use crate::target::start_error::{StartError, io_error};
 use crate::units::parse::Rate;
+use crate::wait::wait_for;
 
 /// The plain download has the defaults of Amazon's command line.
 const CONNECTIONS: usize = 10;

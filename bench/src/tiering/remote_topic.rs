@@ -13,7 +13,6 @@ use millrace_protocol::messages::list_offsets::{
 
 use super::plan::Plan;
 use super::s3_server::S3Server;
-use super::wait::wait_for;
 use crate::batch::batch_iter::BatchIter;
 use crate::cli::load::LoadArgs;
 use crate::cli::target::{RunningTarget, await_idle_disks};
@@ -29,6 +28,7 @@ use crate::target::delay;
 use crate::target::start_error::{StartError, io_error};
 use crate::terminal;
 use crate::units::parse::Rate;
+use crate::wait::wait_for;
 
 pub const TOPIC: &str = "millrace-bench-remote";
 const LATEST: i64 = -1;

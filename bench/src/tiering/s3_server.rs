@@ -11,9 +11,9 @@ use std::time::Duration;
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use ureq::Agent;
 
-use super::wait::wait_for;
 use crate::target::node::{self, Node};
 use crate::target::start_error::{StartError, io_error};
+use crate::wait::wait_for;
 
 const BUCKET: &str = "tiered";
 /// Both the id and the secret.

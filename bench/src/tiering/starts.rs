@@ -6,11 +6,11 @@ use super::plan::Plan;
 use super::remote_topic::RemoteTopic;
 use super::segment_records::announce;
 use super::table::{Figures, Table};
-use super::wait::wait_for;
 use crate::command_error::CommandError;
 use crate::measure::process::ProcessSample;
 use crate::target::start_error::StartError;
 use crate::terminal;
+use crate::wait::wait_for;
 
 /// Afterwards, the topic is of no use for other measurements.
 pub fn measure(plan: &Plan, mut topic: RemoteTopic) -> Result<[Table; 2], CommandError> {

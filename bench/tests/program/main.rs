@@ -6,6 +6,7 @@ mod broker;
 mod command_line;
 mod compare;
 mod files;
+mod growth;
 mod interrupt;
 #[cfg(feature = "librdkafka")]
 mod librdkafka;

@@ -9,7 +9,7 @@ use crate::sys;
 use crate::target::start_error::{StartError, io_error};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-const TIMEOUT_NS: u64 = 120_000_000_000;
+const TIMEOUT_NS: u64 = 600_000_000_000;
 
 /// Repeats `attempt`, also after errors, until it returns a value.
 pub fn wait_for<T, E: Display>(

@@ -41,6 +41,22 @@ tests:
           - labels: ALERTS{alertname="MillraceGroupMemoryAlmostFull", alertstate="firing", severity="warning", instance="a"}
             value: 1
 
+  - name: producers that approach their memory limit
+    interval: 1m
+    input_series:
+      - series: millrace_memory_bytes{instance="a", use="producers"}
+        values: 90x10
+      - series: millrace_memory_bytes{instance="a", use="records"}
+        values: 900x10
+      - series: millrace_producer_memory_limit_bytes{instance="a"}
+        values: 100x10
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 10m
+        exp_samples:
+          - labels: ALERTS{alertname="MillraceProducerMemoryAlmostFull", alertstate="firing", severity="warning", instance="a"}
+            value: 1
+
   - name: a mirror with each problem, and one that is a little behind
     interval: 1m
     input_series:

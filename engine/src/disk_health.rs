@@ -18,6 +18,8 @@ pub struct DiskHealth {
     full_counts: Arc<[AtomicU64]>,
     /// About how much space each log directory has left.
     free_bytes: Arc<[AtomicU64]>,
+    /// See [`DiskHealth::returnable_bytes`].
+    returnable_bytes: Arc<[AtomicU64]>,
     /// Whether the broker belongs to a cluster, whose controllers have the metadata log.
     is_in_cluster: Arc<AtomicBool>,
     wakers: Wakers,
@@ -31,6 +33,7 @@ impl DiskHealth {
             failed: Arc::default(),
             full_counts,
             free_bytes,
+            returnable_bytes: (0..log_dirs_max).map(|_| AtomicU64::new(0)).collect(),
             is_in_cluster: Arc::default(),
             wakers,
         }
@@ -51,6 +54,12 @@ impl DiskHealth {
     #[must_use]
     pub fn has_failed(&self, log_dir: usize) -> bool {
         self.failed.load(Ordering::SeqCst) & bit(log_dir) != 0
+    }
+
+    /// The space of a log directory that write-ahead logs and preallocation give up as records fill the disk. It is up to 5 s old. Bytes.
+    #[must_use]
+    pub fn returnable_bytes(&self, log_dir: usize) -> u64 {
+        self.returnable_bytes.get(log_dir).map_or(0, |bytes| bytes.load(Ordering::Relaxed))
     }
 
     /// How many writes have failed because a disk was full.
@@ -110,6 +119,8 @@ pub(crate) struct DiskMonitor {
     next_measurement: Nanos,
     /// What the shard has allocated since its last measurement. Bytes.
     taken_bytes: u64,
+    /// Its part of [`DiskHealth::returnable_bytes`].
+    returnable_bytes: u64,
 }
 
 impl DiskMonitor {
@@ -123,6 +134,7 @@ impl DiskMonitor {
             free_bytes: u64::MAX,
             next_measurement: Nanos::default(),
             taken_bytes: 0,
+            returnable_bytes: 0,
         }
     }
 
@@ -136,6 +148,13 @@ impl DiskMonitor {
     /// This shard has found its log directory full.
     pub(crate) fn report_full(&self) {
         self.health.mark_full(self.log_dir);
+    }
+
+    pub(crate) fn report_returnable(&mut self, bytes: u64) {
+        let change = bytes.wrapping_sub(std::mem::replace(&mut self.returnable_bytes, bytes));
+        if let Some(total) = self.health.returnable_bytes.get(self.log_dir) {
+            total.fetch_add(change, Ordering::Relaxed);
+        }
     }
 
     /// Returns an error, once, if another shard has reported a failure that takes this shard offline too.

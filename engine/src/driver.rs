@@ -390,6 +390,7 @@ impl Driver {
             Effect::Reply(caller, Reply::GetStats(mut stats)) => {
                 (stats.read_cache_bytes, stats.read_cache_loaded_bytes) =
                     self.storage.read_cache_bytes();
+                stats.memory.indexes += self.storage.cached_index_bytes();
                 stats.corrupt_ranges = self.storage.corrupt_ranges();
                 stats.resource_waits = self.env.shortages().waits();
                 (stats.wake_ups, stats.system_calls) = self.env.sleeps_and_system_calls();
@@ -402,6 +403,7 @@ impl Driver {
             Effect::Reply(caller, reply) => self.client.reply(caller, reply),
             Effect::Tell(shard, message) => self.client.tell(shard, message),
             Effect::ApplyImage(image) => self.client.set_image(image),
+            Effect::ReturnableSpace(bytes) => self.disks.report_returnable(bytes),
             Effect::DiskFull => self.disks.report_full(),
             Effect::PrioritizeOpen(dir) => self.storage.prioritize_open(&dir),
             Effect::Cache(range) => self.storage.cache_written(*range),

@@ -63,7 +63,9 @@ impl ToErrorCode for ProducerError {
             ProducerError::InvalidEpoch { .. } => ErrorCode::InvalidProducerEpoch,
             ProducerError::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequenceNumber,
             // Every client retries this without changing its epoch or sequence, and knows that nothing was stored.
-            ProducerError::UnconfirmedSequence { .. } => ErrorCode::NotEnoughReplicas,
+            ProducerError::UnconfirmedSequence { .. } | ProducerError::NoMemory => {
+                ErrorCode::NotEnoughReplicas
+            }
             ProducerError::InvalidTransactionState { .. } => ErrorCode::InvalidTxnState,
             ProducerError::CoordinatorFenced { .. } => ErrorCode::TransactionCoordinatorFenced,
         }

@@ -47,6 +47,7 @@ LONG_PARTS = {
     "commands": "kafka-|(everyday |cluster )?commands:|configs|reassign-partitions|decommission:|console",
     "health": "health:|troubleshooting:|JMX metrics:",
     "tiering": "tiered ",
+    "memory": "memory mix:",
     "soak": "soak:",
     "kubernetes": "chart:|image:",
     # The checks of these parts compile earlier releases, or the project.

@@ -231,9 +231,6 @@ pub const TRANSACTION_WAITING_CALLS_MAX: usize = 1_000;
 /// Calls do not wait for the markers of a transaction whose outcome is older than this. Milliseconds.
 pub const MARKER_LATE_MS: i64 = 1_000;
 
-/// Default memory for the transactional ids of one coordinator, which is enough for about 150,000. Bytes.
-pub const TRANSACTION_STATE_BYTES_DEFAULT: usize = 32 << 20;
-
 /// The first pause before markers are sent again. It doubles with each attempt. Milliseconds.
 pub const MARKER_RETRY_MS_MIN: u64 = 10;
 

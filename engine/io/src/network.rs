@@ -17,6 +17,8 @@ pub struct SocketOptions {
     pub send_buffer_bytes: Option<i32>,
     /// The size of the receive buffer in bytes (`SO_RCVBUF`).
     pub receive_buffer_bytes: Option<i32>,
+    /// How many bytes may wait in the send buffer besides those in flight (`TCP_NOTSENT_LOWAT`).
+    pub unsent_bytes_max: Option<u32>,
 }
 
 /// A connection. Dropping it closes it. One task may receive while another one sends.

@@ -124,7 +124,7 @@ pub struct ClusterHooks {
     pub quorum: Rc<dyn Quorum>,
     /// Registers the broker.
     pub join: JoinCluster,
-    /// Whether this process is the only controller, with its log in the first log directory.
+    /// Whether this process is the only controller that the configuration names.
     pub is_sole_controller: bool,
 }
 

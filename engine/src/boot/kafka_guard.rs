@@ -10,13 +10,18 @@ use std::path::PathBuf;
 use millrace_io::{Env, OpenMode};
 
 use super::cluster::ClusterHooks;
-use super::settings::EngineSettings;
+use super::settings::{EngineSettings, METADATA_DIR};
 
 /// The name of the guard in the directory of the metadata log.
 const KAFKA_GUARD: &str = "millrace-must-start-and-stop-cleanly-first.snapshot";
 
+fn metadata_dir(settings: &EngineSettings) -> PathBuf {
+    let of_controller = settings.controller_dir.as_ref().map(|dir| dir.join(METADATA_DIR));
+    of_controller.unwrap_or_else(|| settings.metadata_dir())
+}
+
 pub(super) fn path(settings: &EngineSettings) -> PathBuf {
-    settings.metadata_dir().join(KAFKA_GUARD)
+    metadata_dir(settings).join(KAFKA_GUARD)
 }
 
 /// Creates the guard on a single node, also if it runs a quorum. Elsewhere it removes the guard, because Kafka may replace a crashed broker.
@@ -27,7 +32,7 @@ pub(super) async fn update(env: &Env, settings: &EngineSettings, cluster: Option
     }
     let created = match env.open(&path, OpenMode::CreateNew).await {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
-        _ => env.sync_dir(&settings.metadata_dir()).await,
+        _ => env.sync_dir(&metadata_dir(settings)).await,
     };
     // The broker has to start on a full disk.
     if let Err(error) = created {

@@ -4,6 +4,7 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use millrace_coordinators::coordinator::budget::ProducerBudget;
 use millrace_coordinators::group::GroupConfig;
 use millrace_coordinators::share::coordinator::ShareCoordinatorConfig;
 use millrace_coordinators::transaction::TransactionConfig;
@@ -35,6 +36,8 @@ pub struct EngineSettings {
     pub cluster_id: Option<String>,
     /// Whether this process also runs a controller of the cluster. [`METADATA_DIR`] then belongs to that controller.
     pub has_controller: bool,
+    /// The `metadata.log.dir` of that controller.
+    pub controller_dir: Option<PathBuf>,
     /// `broker.rack`.
     pub rack: Option<String>,
     /// The log directories, at least one. The metadata log is in the first.
@@ -77,6 +80,8 @@ pub struct EngineSettings {
     pub group: GroupConfig,
     /// Settings of transaction coordinators.
     pub transaction: TransactionConfig,
+    /// The memory for producers and transactions.
+    pub producer_budget: ProducerBudget,
     /// Settings of share coordinators.
     pub share: ShareCoordinatorConfig,
     /// `producer.id.expiration.check.interval.ms`.
@@ -116,6 +121,7 @@ impl EngineSettings {
             node_id,
             cluster_id: None,
             has_controller: false,
+            controller_dir: None,
             rack: None,
             log_dirs: vec![log_dir],
             wal_dirs: Vec::new(),
@@ -137,6 +143,7 @@ impl EngineSettings {
             validate_records: false,
             group: GroupConfig::default(),
             transaction: TransactionConfig::default(),
+            producer_budget: ProducerBudget::default(),
             share: ShareCoordinatorConfig::default(),
             producer_expiration_check_ms: 600_000,
             retention_check_ms: 300_000,
@@ -179,6 +186,7 @@ impl EngineSettings {
             broker_config: Arc::clone(&self.broker_config),
             group: self.group.clone(),
             transaction: self.transaction,
+            producer_budget: self.producer_budget.clone(),
             share: self.share,
             producer_expiration_check_ms: self.producer_expiration_check_ms,
             retention_check_ms: self.retention_check_ms,

@@ -376,6 +376,26 @@ impl SegmentIndex {
         (offsets, sample::<TIME_ENTRY_BYTES>(&self.times, entries_max))
     }
 
+    /// The memory of both indexes. Bytes.
+    #[must_use]
+    pub const fn memory_bytes(&self) -> usize {
+        self.offsets.capacity() + self.times.capacity()
+    }
+
+    /// Keeps as many entries as fit into `bytes_max`, but at least one. Later entries have the same distance as the remaining ones.
+    pub fn thin(&mut self, bytes_max: usize) {
+        if self.memory_bytes() <= bytes_max {
+            return;
+        }
+        let entries = self.offsets().len();
+        let kept = (bytes_max / (OFFSET_ENTRY_BYTES + TIME_ENTRY_BYTES)).max(1);
+        (self.offsets, self.times) = self.sampled(kept);
+        self.offsets.shrink_to_fit();
+        self.times.shrink_to_fit();
+        let step = u32::try_from(entries.div_ceil(kept).max(1)).unwrap_or(u32::MAX);
+        self.rules.interval_bytes = self.rules.interval_bytes.saturating_mul(step);
+    }
+
     /// The last entry of such an offset index whose batch begins before `position`.
     #[must_use]
     pub fn last_sampled_before(&self, offsets: &[u8], position: u64) -> Option<OffsetPosition> {

@@ -35,6 +35,27 @@ fn indexed(base: i64, batches: &[Batch]) -> SegmentIndex {
 }
 
 #[test]
+fn a_thinned_index_stays_valid_and_small_and_leads_to_each_batch() {
+    let rules = IndexRules { interval_bytes: 100, file_bytes_max: 1 << 20 };
+    let mut index = SegmentIndex::new(0, rules);
+    for offset in 0..10_000 {
+        index.append_batch(offset, offset, offset as u32 * 200, 200);
+        if offset % 1_000 == 999 {
+            index.thin(2_000);
+            assert!(index.memory_bytes() <= 2_000);
+        }
+    }
+    OffsetIndex::load(0, index.offset_bytes(), 2_000_000).unwrap();
+    TimeIndex::load(0, index.time_bytes(), 10_000).unwrap();
+    for offset in 0..10_000 {
+        let found = index.offsets().lookup(offset);
+        assert_eq!(i64::from(found.position), found.offset * 200);
+        assert!((0..400).contains(&(offset - found.offset)), "{offset}: {found:?}");
+        assert!(index.times().last_below(offset).is_none_or(|it| it.offset < offset));
+    }
+}
+
+#[test]
 fn entries_follow_kafkas_rule() {
     // More than 100 bytes must lie between the batch of an entry and the one before.
     let parts = [(10, 60, 5), (10, 41, 9), (10, 50, 7), (1, 51, 8), (1, 500, 20), (1, 1, 30)];

@@ -245,6 +245,9 @@ impl<W> Partition<W> {
             // Compaction has removed so many records that a segment cannot contain the offsets before and after them.
             return self.roll_to(header.first_offset_min());
         }
+        if self.active().bytes() >= self.early_roll_bytes && self.must_roll_early() {
+            return self.roll();
+        }
         let active = self.active();
         if active.bytes() == 0 {
             return;

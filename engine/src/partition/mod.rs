@@ -154,6 +154,8 @@ pub struct Partition<W> {
     reserved_bytes: u64,
     /// How far ahead of its content a segment file is allocated at most. Bytes.
     allocate_step_max: u64,
+    /// The size at which a segment ends early, because the disk has little space. Bytes.
+    early_roll_bytes: u64,
     /// Bytes of the segments that were rolled since the partition was opened. The active segment begins at this
     /// position of the log, see [`Partition::log_position`].
     rolled_bytes: u64,
@@ -245,6 +247,7 @@ impl<W> Partition<W> {
             replacing_from: None,
             reserved_bytes: 0,
             allocate_step_max: ALLOCATE_STEP_MAX,
+            early_roll_bytes: u64::MAX,
             rolled_bytes: 0,
             sealed: SealedSegments::new(sealed),
             open: vec![active],
@@ -312,6 +315,17 @@ impl<W> Partition<W> {
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         self.open.iter().map(|segment| segment.tail.memory_bytes()).sum()
+    }
+
+    /// Memory used by the indexes of open segments. Bytes.
+    #[must_use]
+    pub fn index_bytes(&self) -> usize {
+        self.open.iter().map(|segment| segment.index.memory_bytes()).sum()
+    }
+
+    /// Leaves out entries of the active segment's indexes until they take about `bytes_max` at most.
+    pub fn thin_index(&mut self, bytes_max: usize) {
+        self.active_mut().index.thin(bytes_max);
     }
 
     /// Size of the records that are not in segment files yet. Bytes.

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 
 pub use first_batch::TransactionalWrite;
 use millrace_base::inject_fault;
+use millrace_coordinators::coordinator::budget::ProducerBudget;
 use millrace_formats::record::batch::{BatchHeader, decrement_sequence};
 use millrace_formats::record::control::EndTransactionMarker;
 use millrace_formats::types::{Offset, ProducerEpoch, ProducerId, TimestampMs};
@@ -22,6 +23,9 @@ use super::unreplicated::UnreplicatedTransactions;
 
 /// Batches remembered per producer. Clients limit themselves to five requests in flight for this reason.
 pub const BATCHES_KEPT: usize = 5;
+
+/// The memory of a producer in one partition, with its place in the tree. Bytes.
+const PRODUCER_BYTES: usize = size_of::<ProducerState>().next_multiple_of(32) + 40;
 
 const NO_EPOCH: ProducerEpoch = -1;
 const NO_SEQUENCE: i32 = -1;
@@ -86,6 +90,9 @@ pub enum ProducerError {
         /// First sequence of the batch.
         sequence: i32,
     },
+    /// The partition cannot remember another producer: `NOT_ENOUGH_REPLICAS`, which clients retry.
+    #[error("the broker's memory for producers is used up ({})", ProducerBudget::REMEDY)]
+    NoMemory,
     /// The batch does not belong to the open transaction of its producer: `INVALID_TXN_STATE`.
     #[error("producer {producer_id} wrote outside of its open transaction")]
     InvalidTransactionState {
@@ -287,7 +294,8 @@ pub struct EndedTransaction {
 /// All producers of one partition. Uses no heap memory while it is empty.
 #[derive(Debug, Clone, Default)]
 pub struct ProducerStates {
-    by_id: BTreeMap<ProducerId, ProducerState>,
+    /// Boxed, because half of a tree stays empty if its keys arrive in order.
+    by_id: BTreeMap<ProducerId, Box<ProducerState>>,
     /// Open transactions: first offset and producer id.
     open: BTreeMap<Offset, ProducerId>,
     unreplicated: UnreplicatedTransactions,
@@ -304,6 +312,12 @@ impl ProducerStates {
         self.by_id.len()
     }
 
+    /// An estimate of their memory. Bytes.
+    #[must_use]
+    pub fn memory_bytes(&self) -> usize {
+        self.by_id.len() * PRODUCER_BYTES
+    }
+
     /// Whether there are no producers.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -313,12 +327,12 @@ impl ProducerStates {
     /// The state of one producer.
     #[must_use]
     pub fn get(&self, producer_id: ProducerId) -> Option<&ProducerState> {
-        self.by_id.get(&producer_id)
+        self.by_id.get(&producer_id).map(Box::as_ref)
     }
 
     /// All producers in order of their ids.
     pub fn iter(&self) -> impl Iterator<Item = (ProducerId, &ProducerState)> {
-        self.by_id.iter().map(|(&id, producer)| (id, producer))
+        self.by_id.iter().map(|(&id, producer)| (id, &**producer))
     }
 
     /// Whether the producer has an open transaction in this epoch.
@@ -406,7 +420,7 @@ impl ProducerStates {
             return;
         }
         let producer =
-            self.by_id.entry(header.producer_id).or_insert(const { ProducerState::new() });
+            self.by_id.entry(header.producer_id).or_insert_with(|| Box::new(ProducerState::new()));
         producer.enter_epoch(header.producer_epoch);
         producer.batches.push(BatchMetadata {
             last_sequence: header.last_sequence(),
@@ -466,7 +480,7 @@ impl ProducerStates {
         let id = header.producer_id;
         self.verifications.transaction_ended(id, header.producer_epoch);
         self.recent_markers.push(offset);
-        let producer = self.by_id.entry(id).or_insert(const { ProducerState::new() });
+        let producer = self.by_id.entry(id).or_insert_with(|| Box::new(ProducerState::new()));
         producer.enter_epoch(header.producer_epoch);
         producer.coordinator_epoch = end.coordinator_epoch;
         producer.last_timestamp = timestamp;

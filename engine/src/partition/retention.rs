@@ -7,7 +7,25 @@ use super::Partition;
 use crate::log::file_names::is_internal_topic;
 use crate::log::segment::{OpenSegment, SealedSegment};
 
+/// A segment does not end early before it has this size, which is the least `segment.bytes`, and this part of its log.
+const EARLY_ROLL_BYTES_MIN: u64 = 1 << 20;
+const EARLY_ROLL_LOG_DIVISOR: u64 = 8;
+
 impl<W> Partition<W> {
+    /// Lets segments end at about this size. Retention deletes only whole segments, so it could not free a disk that active ones fill.
+    pub fn limit_segments(&mut self, bytes: u64) {
+        let has_retention = self.config.cleanup_policy.delete && !is_internal_topic(&self.topic);
+        self.early_roll_bytes =
+            if has_retention { bytes.max(EARLY_ROLL_BYTES_MIN) } else { u64::MAX };
+    }
+
+    /// The active segment has reached that size. A large log raises the size instead, so that it does not get many small segments.
+    #[cold]
+    pub(super) fn must_roll_early(&mut self) -> bool {
+        self.early_roll_bytes = self.early_roll_bytes.max(self.bytes() / EARLY_ROLL_LOG_DIVISOR);
+        self.active().bytes() >= self.early_roll_bytes
+    }
+
     /// Removes and returns the sealed segments that `retention.ms`, `retention.bytes` or the log start offset no
     /// longer keep, oldest first. The log then starts after them, unless it is tiered. The caller deletes their files.
     pub fn take_expired_segments(&mut self, now_ms: TimestampMs) -> Vec<SealedSegment> {

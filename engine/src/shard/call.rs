@@ -37,6 +37,7 @@ use super::log_dir_moves::{
     AbandonMove, AnnouncePartition, ContinueMove, FutureReplica, MoveError, MovePartition,
     MoveStep, OpenMovedPartition, ReserveShard,
 };
+pub use super::partitions::state_memory::AdmitProducer;
 pub use super::replication::log_summaries::SummarizeLogs;
 pub use super::replication::mirroring::{
     ChangeMirrored, InspectMirrored, MirrorError, MirrorItem, MirrorStep, MirroredLog,
@@ -153,6 +154,8 @@ typed_calls! {
     GetProducers(GetProducers) -> Vec<Result<Vec<ProducerInfo>, ReadError>>,
     /// Returns the shard's counters.
     GetStats(GetStats) -> Box<ShardStats>,
+    /// Returns whether the broker has memory for a new producer.
+    AdmitProducer(AdmitProducer) -> bool,
     /// Returns the next partitions of the shard, for monitoring.
     ListPartitions(ListPartitions) -> Slice<PartitionStats, TopicPartition>,
     /// Returns the next groups of the shard, for monitoring.

@@ -222,6 +222,8 @@ pub enum Effect {
     },
     /// Let the server on this shard use the new metadata.
     ApplyImage(Arc<MetadataImage>),
+    /// Publish how many bytes the shard gives up when records need them.
+    ReturnableSpace(u64),
     /// Tell all shards that the disk is full.
     DiskFull,
     /// Log that the log directory failed, and take it offline.

@@ -7,6 +7,13 @@ impl Shard {
     /// # Panics
     /// If the parts of the shard's state contradict each other.
     pub(super) fn assert_invariants(&self) {
+        let producer_bytes: usize =
+            self.open_partitions().map(|it| it.producers.memory_bytes()).sum();
+        assert_eq!(
+            self.memory.producers.bytes(),
+            producer_bytes,
+            "all producers are accounted for"
+        );
         let (mut tail_bytes, mut dirty) = (0, self.commits.dirty().peekable());
         for (id, state) in self.partitions.iter() {
             let is_to_commit = dirty.next_if_eq(id).is_some();

@@ -48,9 +48,10 @@ use log_dir_moves::LogDirMoves;
 use log_state::LogChanges;
 pub(crate) use maintenance::background::BackgroundWork;
 pub use maintenance::{checkpoint, cleaner, housekeeping, log_dir_moves, scrub};
-use memory_budget::TailMemory;
+use memory_budget::PartitionMemory;
 use metadata_follower::MetadataFollower;
 use millrace_coordinators::coordinator::LoadId;
+use millrace_coordinators::coordinator::budget::ProducerBudget;
 use millrace_coordinators::group::GroupConfig;
 use millrace_coordinators::share::coordinator::{ShareCoordinator, ShareCoordinatorConfig};
 use millrace_coordinators::transaction::{TransactionConfig, TransactionCoordinator};
@@ -118,6 +119,8 @@ pub struct ShardSettings {
     pub group: GroupConfig,
     /// Settings of transaction coordinators.
     pub transaction: TransactionConfig,
+    /// The memory for producers and transactions.
+    pub producer_budget: ProducerBudget,
     /// Settings of share coordinators.
     pub share: ShareCoordinatorConfig,
     /// `producer.id.expiration.check.interval.ms`.
@@ -212,7 +215,7 @@ pub struct Shard {
     follower_fetches: FollowerFetches,
     scrubbing: Scrubbing,
     cleaner: LogCleaner,
-    memory: TailMemory,
+    memory: PartitionMemory,
     is_offline: bool,
     is_closing: bool,
     is_retention_suspended: bool,
@@ -291,6 +294,7 @@ impl Shard {
         }
         let commits = CommitPipeline::new(wal, wal_id, was_clean, &settings, &log_dirs);
         let dynamic_settings = settings.broker_config.settings(&BrokerOverrides::default());
+        let memory = PartitionMemory::new(settings.producer_budget.producers.clone());
         Self {
             settings,
             dynamic_settings,
@@ -325,7 +329,7 @@ impl Shard {
             follower_fetches: FollowerFetches::default(),
             scrubbing: Scrubbing::default(),
             cleaner: LogCleaner::new(clean_offsets),
-            memory: TailMemory::default(),
+            memory,
             is_offline: false,
             is_closing: false,
             is_retention_suspended: false,
@@ -458,8 +462,9 @@ impl Shard {
             Call::GetPartitionSizes(call) => query!(call, SIZES),
             Call::GetProducers(call) => query!(call, PRODUCERS),
             Call::GetStats(call) => effects.push(caller.of(&call).with(Box::new(self.stats()))),
-            Call::ListPartitions(call) => {
-                effects.push(caller.of(&call).with(self.list_partitions(&call)));
+            Call::AdmitProducer(call) => effects.push(caller.of(&call).with(self.admit_producer())),
+            Call::ListPartitions(it) => {
+                effects.push(caller.of(&it).with(self.list_partitions(&it)))
             }
             Call::ListShareStates(call) => {
                 effects.push(caller.of(&call).with(call.slice(&self.coordinators)))
@@ -479,9 +484,7 @@ impl Shard {
             }
             Call::Server(call) => effects.push(Effect::Serve(caller.of(&call), call)),
             Call::Controller(call) => self.on_controller(now, caller.of(&call), call, effects),
-            Call::AwaitInSyncChanges(call) => {
-                self.on_await_in_sync_changes(caller.of(&call), effects);
-            }
+            Call::AwaitInSyncChanges(it) => self.on_await_in_sync_changes(caller.of(&it), effects),
             Call::FinishInSyncChanges(call) => {
                 effects.push(caller.of(&call).with(()));
                 self.on_in_sync_decisions(now, call.0, effects);

@@ -25,6 +25,26 @@ pub struct ReplicationStats {
     pub times: ReplicationTimes,
 }
 
+/// What an open partition takes without records, producers and indexes, including its metadata. Bytes.
+const PARTITION_BYTES: usize = 2_560;
+
+/// The memory that the engine uses on a shard. Bytes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct MemoryStats {
+    /// Records in tails, in reads from disk, and on their way to consumers.
+    pub records: usize,
+    /// Free buffers that are kept for records.
+    pub spare: usize,
+    /// The indexes of open segments. The driver adds the cached ones of sealed segments.
+    pub indexes: usize,
+    /// An estimate for partitions and the lists of their segments.
+    pub partitions: usize,
+    /// An estimate for the groups of all shards.
+    pub groups: usize,
+    /// An estimate for the producers and transactions of all shards.
+    pub producers: usize,
+}
+
 /// The counters and gauges of a shard at one moment.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ShardStats {
@@ -56,8 +76,8 @@ pub struct ShardStats {
     pub recycled_segments: u64,
     /// Known ranges of corrupt records.
     pub corrupt_ranges: u64,
-    /// The estimated memory of the groups of all shards. Bytes.
-    pub group_memory_bytes: usize,
+    /// Memory by its use.
+    pub memory: MemoryStats,
     /// Size of the blocks in the read cache. Bytes.
     pub read_cache_bytes: usize,
     /// Bytes that were read from disk into the read cache.
@@ -91,7 +111,7 @@ impl Shard {
     pub(super) fn stats(&self) -> ShardStats {
         let mut stats = ShardStats {
             partitions_unserved: self.unserved_partitions(),
-            group_memory_bytes: self.settings.group.budget.used(),
+            memory: self.memory_stats(),
             tail_bytes: self.memory.bytes(),
             appends_deferred: self.commits.deferred_count(),
             commit_strategy: self.commits.strategy(),
@@ -116,6 +136,22 @@ impl Shard {
                 PartitionState::Opening(_) => stats.partitions_opening += 1,
                 PartitionState::Failed | PartitionState::Offline => stats.partitions_failed += 1,
             }
+        }
+        stats
+    }
+
+    fn memory_stats(&self) -> MemoryStats {
+        let budget = &self.settings.producer_budget;
+        let mut stats = MemoryStats {
+            records: self.pool.used_bytes(),
+            spare: self.pool.free_bytes(),
+            groups: self.settings.group.budget.used(),
+            producers: budget.producers.used() + budget.open_transactions.used(),
+            ..MemoryStats::default()
+        };
+        for partition in self.open_partitions() {
+            stats.indexes += partition.index_bytes();
+            stats.partitions += PARTITION_BYTES + size_of_val(partition.sealed());
         }
         stats
     }

@@ -321,6 +321,12 @@ impl Storage {
         (self.0.read_cache.bytes(), self.0.read_cache.loaded_bytes())
     }
 
+    /// Memory of the cached indexes of sealed segments. Bytes.
+    #[must_use]
+    pub fn cached_index_bytes(&self) -> usize {
+        self.0.index_cache.bytes()
+    }
+
     /// Number of known ranges of corrupt records.
     #[must_use]
     pub fn corrupt_ranges(&self) -> u64 {

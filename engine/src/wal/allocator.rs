@@ -220,6 +220,12 @@ impl Wal {
         self.files_max = files_max.max(FILES_MIN);
     }
 
+    /// How many files the log can give up.
+    #[must_use]
+    pub const fn optional_files(&self) -> usize {
+        self.file_count.saturating_sub(FILES_MIN)
+    }
+
     /// Gives up a free file if the log has too many. As for [`Wal::next_erasure`], no entry may be on its way to the disk.
     #[inline]
     pub fn next_file_to_remove(&mut self) -> Option<WalFileId> {

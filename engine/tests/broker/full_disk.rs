@@ -16,10 +16,11 @@ use millrace_engine::partition::AppendError;
 use millrace_engine::shard::call::GetStats;
 use millrace_formats::types::TopicId;
 use millrace_io::sim::{Fault, FaultRule, OpKind, Sim};
+use millrace_metadata::controller::call::{AlterConfigs, ResourceValues};
 
 use crate::broker::harness::{
-    LOG_DIR, SimClient, append, create_topic, delete_records, delete_topic, partition, read,
-    read_all, shut_down, sleep, start, with_broker,
+    LOG_DIR, SimClient, append, call_controller, create_topic, delete_records, delete_topic,
+    partition, read, read_all, shut_down, sleep, start, with_broker,
 };
 
 const CAPACITY: u64 = 80 << 20;
@@ -99,6 +100,41 @@ fn records_fill_the_disk_before_the_first_refusal() {
             }
         });
     }
+}
+
+#[test]
+fn retention_by_size_frees_a_disk_that_is_smaller_than_a_segment() {
+    const RETAINED_BYTES: i64 = 8 << 20;
+    let (sim, capacity) = (Sim::new(1), 5 * CAPACITY);
+    sim.set_disk_capacity(Some(capacity));
+    with_broker(&sim, move |client| async move {
+        create_topic(&client, "fill").await;
+        let count = append_until_full(&client, "fill").await;
+        let values = vec![("retention.bytes".to_owned(), Some(RETAINED_BYTES.to_string()))];
+        let resources = vec![ResourceValues { kind: 2, name: "fill".to_owned(), values }];
+        call_controller(&client, AlterConfigs { resources, validate_only: false }).await;
+        for _ in 0..count / 2 {
+            await_append(&client, "fill").await;
+        }
+        let end = await_append(&client, "fill").await;
+        assert!(read(&client, "fill", end - RETAINED_BYTES / 400_000).await.is_ok());
+    });
+}
+
+#[test]
+fn space_that_records_can_get_back_is_reported() {
+    with_broker(&Sim::new(1), |client| async move {
+        create_topic(&client, "t").await;
+        let returnable = || client.signals().disks.returnable_bytes(0);
+        for _ in 0..100 {
+            append(&client, "t", 400_000).await.unwrap();
+            sleep(&client, IDLE_MS / 40).await;
+        }
+        let while_written = returnable();
+        sleep(&client, 3 * IDLE_MS).await;
+        assert!(while_written > returnable(), "an idle partition has freed its preallocation");
+        assert_eq!(returnable() % WAL_FILE_BYTES.get(), 0);
+    });
 }
 
 #[test]

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_base::typed_call::TypedCall;
+use millrace_coordinators::coordinator::budget::ProducerBudget;
 use millrace_coordinators::group::GroupConfig;
 use millrace_coordinators::share::coordinator::ShareCoordinatorConfig;
 use millrace_coordinators::transaction::TransactionConfig;
@@ -139,6 +140,7 @@ async fn start_shard(env: Env, node_id: NodeId) -> SimClient {
         broker_config: Arc::new(FixedBrokerConfig::new(config)),
         group: GroupConfig::default(),
         transaction: TransactionConfig::default(),
+        producer_budget: ProducerBudget::default(),
         share: ShareCoordinatorConfig::default(),
         producer_expiration_check_ms: 600_000,
         retention_check_ms: 300_000,

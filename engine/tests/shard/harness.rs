@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use millrace_base::typed_call::TypedCall;
 use millrace_coordinators::coordinator::Token;
+use millrace_coordinators::coordinator::budget::ProducerBudget;
 use millrace_coordinators::group::GroupConfig;
 use millrace_coordinators::share::coordinator::ShareCoordinatorConfig;
 use millrace_coordinators::transaction::TransactionConfig;
@@ -118,6 +119,7 @@ impl TestShard {
             broker_config: Arc::new(FixedBrokerConfig::new(topic_defaults)),
             group: GroupConfig::default(),
             transaction: TransactionConfig::default(),
+            producer_budget: ProducerBudget::default(),
             share: ShareCoordinatorConfig { write_timeout_ms: 700, ..Default::default() },
             producer_expiration_check_ms: 600_000,
             retention_check_ms: 300_000,

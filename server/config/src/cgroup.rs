@@ -1,14 +1,25 @@
-//! Reads the memory limit of this process from its cgroups, in version 1 or 2.
+//! Reads the memory limit of this process from its cgroups, in version 1 or 2, and what they charge for sockets.
 
 use std::path::{Path, PathBuf};
 
+use millrace_formats::proc_file::named_field;
+
 /// The lowest limit of the process's cgroup and of those above it, in bytes. `read` returns the content of a file.
 pub(super) fn memory_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    // Without a limit, version 2 has the word "max", and version 1 a number near 2^63.
+    all_limit_files(&read)?.iter().filter_map(|file| read(file)?.trim_ascii().parse().ok()).min()
+}
+
+/// The buffers of all sockets in the process's cgroup, in bytes. Only version 2 counts them.
+pub(super) fn socket_bytes(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    let statistics = all_limit_files(&read)?.first()?.with_file_name("memory.stat");
+    named_field(&read(&statistics)?, "sock ")
+}
+
+fn all_limit_files(read: &impl Fn(&Path) -> Option<String>) -> Option<Vec<PathBuf>> {
     let memberships = read(Path::new("/proc/self/cgroup"))?;
     let mounts = read(Path::new("/proc/self/mountinfo"))?;
-    let files = mounts.lines().filter_map(|mount| limit_files(mount, &memberships)).flatten();
-    // Without a limit, version 2 has the word "max", and version 1 a number near 2^63.
-    files.filter_map(|file| read(&file)?.trim_ascii().parse().ok()).min()
+    Some(mounts.lines().filter_map(|mount| limit_files(mount, &memberships)).flatten().collect())
 }
 
 /// The files in one mounted hierarchy that can limit this process. `mount` is a line of `mountinfo`.
@@ -49,12 +60,29 @@ mod tests {
     const V2: &str =
         "20 1 8:1 / / rw - ext4 /dev/sda rw\n30 20 0:26 / /cg rw - cgroup2 cgroup2 rw\n";
 
-    fn limit(memberships: &str, mounts: &str, files: &[(&str, &str)]) -> Option<u64> {
+    fn reader<'a>(
+        memberships: &'a str,
+        mounts: &'a str,
+        files: &'a [(&str, &str)],
+    ) -> impl Fn(&Path) -> Option<String> + 'a {
         let proc = [("/proc/self/cgroup", memberships), ("/proc/self/mountinfo", mounts)];
-        memory_limit(|path| {
+        move |path| {
             let file = proc.iter().chain(files).find(|(name, _)| Path::new(name) == path)?;
             Some(file.1.to_owned())
-        })
+        }
+    }
+
+    fn limit(memberships: &str, mounts: &str, files: &[(&str, &str)]) -> Option<u64> {
+        memory_limit(reader(memberships, mounts, files))
+    }
+
+    #[test]
+    fn sockets_are_those_of_the_own_group() {
+        let files = [
+            ("/cg/pod/memory.stat", "anon 1\nsock 9000\n"),
+            ("/cg/pod/app/memory.stat", "anon 1\nsock 4096\nsock_throttled 2\n"),
+        ];
+        assert_eq!(socket_bytes(reader("0::/pod/app\n", V2, &files)), Some(4096));
     }
 
     #[test]

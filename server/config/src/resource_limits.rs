@@ -5,13 +5,16 @@ use std::path::Path;
 use millrace_metadata::topic_config::value::ConfigValue;
 use rustix::process::{Resource, getrlimit};
 
-use super::{BrokerConfig, ConfigErrors, LoadedConfig, Notice, Problem, cgroup, transactions};
+use super::{BrokerConfig, ConfigErrors, LoadedConfig, Notice, Problem, cgroup};
 use crate::limits::REQUEST_MEMORY_DIVISOR;
 
 const SHARDS: &str = "millrace.shards";
 const MEMORY: &str = "millrace.memory.bytes";
 const READ_CACHE: &str = "millrace.read.cache.bytes";
 const GROUP_MEMORY: &str = "millrace.group.memory.bytes";
+const PRODUCER_MEMORY: &str = "millrace.producer.memory.bytes";
+const SOCKET_MEMORY: &str = "millrace.socket.memory.bytes";
+const CONNECTIONS: &str = "max.connections";
 const PARTITIONS: &str = "millrace.partitions.max";
 
 const MIB: u64 = 1 << 20;
@@ -29,13 +32,14 @@ const MACHINE_DIVISOR: u64 = 8;
 const LIMIT_DIVISOR: u64 = 4;
 /// By default, there is at most one shard for this many descriptors, so that enough remain for files and connections.
 const DESCRIPTORS_PER_SHARD: u64 = 64;
-/// The least default for groups if the machine has room, and if it has not.
+/// The least default for groups if the machine has room.
 const GROUP_BYTES_USUAL_MIN: u64 = 256 * MIB;
-const GROUP_BYTES_MIN: u64 = 64 * MIB;
-/// By default, groups get at most this part of the machine or of the memory limit.
-const GROUP_MEMORY_DIVISOR: u64 = 4;
-/// By default, there is one partition for this much of the machine or of the memory limit. A partition needs up to a sixth of it.
+/// By default, groups, producers and the buffers of sockets each get this part of the machine or of the memory limit.
+const STATE_DIVISOR: u64 = 16;
+/// By default, there is one partition for this much of the machine or of the memory limit, and it takes up to an eighth of that.
 const ROOM_PER_PARTITION: u64 = 48 * 1024;
+/// The same for a connection, which takes up to a sixteenth.
+const ROOM_PER_CONNECTION: u64 = 96 * 1024;
 
 /// What the operating system grants this process. `u64::MAX` means no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,13 +52,22 @@ pub struct ResourceLimits {
     pub open_files: u64,
 }
 
+fn read(path: &Path) -> Option<String> {
+    // The path of any mount may be invalid UTF-8.
+    Some(String::from_utf8_lossy(&std::fs::read(path).ok()?).into_owned())
+}
+
+/// What the kernel charges to the container for the buffers of its sockets. Bytes.
+#[doc(hidden)]
+#[must_use]
+pub fn charged_socket_bytes() -> Option<u64> {
+    cgroup::socket_bytes(read)
+}
+
 impl ResourceLimits {
     /// Reads the limits from the operating system.
     #[must_use]
     pub fn detect() -> Self {
-        // The path of any mount may be invalid UTF-8.
-        let read =
-            |path: &Path| Some(String::from_utf8_lossy(&std::fs::read(path).ok()?).into_owned());
         let is_strict = read(Path::new("/proc/sys/vm/overcommit_memory"))
             .is_some_and(|mode| mode.trim_ascii() == "2")
             || [Resource::As, Resource::Data].iter().any(|it| getrlimit(*it).current.is_some());
@@ -79,8 +92,7 @@ impl ResourceLimits {
         notices.extend(self.fit_shards(&mut config));
         notices.extend(self.fit_memory(&mut config));
         self.fit_read_cache(&mut config);
-        self.fit_group_memory(&mut config);
-        self.fit_partitions(&mut config);
+        self.fit_state(&mut config);
         if let Some(message) = self.memory_shortage(&config) {
             if self.memory_bytes < BYTES_PER_PROCESS + BYTES_PER_SHARD + MEMORY_BYTES_MIN {
                 let problems = vec![Problem::new(MEMORY, "", message)];
@@ -125,9 +137,8 @@ impl ResourceLimits {
     }
 
     fn fit_memory(self, config: &mut BrokerConfig) -> Option<Notice> {
-        // The last third is for the state of partitions, groups and connections, and for the kernel's socket buffers.
-        let free = self.memory_bytes.saturating_sub(overhead_bytes(config));
-        let possible = (free / 3 * 2).max(MEMORY_BYTES_MIN);
+        let taken = overhead_bytes(config) + state_bytes_max(self.memory_bytes);
+        let possible = self.memory_bytes.saturating_sub(taken).max(MEMORY_BYTES_MIN);
         let (usual, shards) = (config.millrace.memory_bytes, u64::from(config.millrace.shards));
         let spare =
             (self.discardable_bytes / MACHINE_DIVISOR).min(self.memory_bytes / LIMIT_DIVISOR);
@@ -137,7 +148,6 @@ impl ResourceLimits {
         }
         config.set_memory_bytes(bytes);
         config.settings.set_default(MEMORY, ConfigValue::Long(bytes.cast_signed()));
-        config.transactions = transactions::read(&config.settings);
         let reason = if bytes < usual {
             format!("because of the memory limit of {} MiB", self.memory_bytes / MIB)
         } else {
@@ -161,19 +171,30 @@ impl ResourceLimits {
         self.memory_bytes.min(machine)
     }
 
-    fn fit_partitions(self, config: &mut BrokerConfig) {
-        if config.settings.limit(PARTITIONS).is_none()
-            && let Ok(partitions) = i32::try_from(self.room_bytes() / ROOM_PER_PARTITION)
-        {
-            config.settings.set_default(PARTITIONS, ConfigValue::Int(partitions / 100 * 100));
+    /// Gives a share to everything that clients can make grow.
+    fn fit_state(self, config: &mut BrokerConfig) {
+        let room = self.room_bytes();
+        if room == u64::MAX {
+            return;
         }
-    }
-
-    fn fit_group_memory(self, config: &mut BrokerConfig) {
-        if config.settings.limit(GROUP_MEMORY).is_none() {
-            let room = self.room_bytes() / GROUP_MEMORY_DIVISOR / MIB * MIB;
-            let bytes = (config.group_memory_bytes() as u64).min(room).max(GROUP_BYTES_MIN);
-            config.settings.set_default(GROUP_MEMORY, ConfigValue::Long(bytes.cast_signed()));
+        let share = room / STATE_DIVISOR / MIB * MIB;
+        let groups = share.min(config.group_memory_bytes() as u64);
+        // Outside of a container, the kernel limits all sockets together.
+        let sockets = (room == self.memory_bytes).then_some((SOCKET_MEMORY, share));
+        let shares = [(GROUP_MEMORY, groups), (PRODUCER_MEMORY, share)];
+        for (name, bytes) in shares.into_iter().chain(sockets) {
+            if config.settings.limit(name).is_none() {
+                config.settings.set_default(name, ConfigValue::Long(bytes.cast_signed()));
+            }
+        }
+        let hundreds = |each: u64| i32::try_from(room / each).unwrap_or(i32::MAX) / 100 * 100;
+        if config.settings.limit(PARTITIONS).is_none() {
+            config.settings.set_default(PARTITIONS, ConfigValue::Int(hundreds(ROOM_PER_PARTITION)));
+        }
+        if !config.settings.is_explicit(CONNECTIONS) {
+            let connections = hundreds(ROOM_PER_CONNECTION);
+            config.network.connections_max = connections.cast_unsigned();
+            config.settings.set_default(CONNECTIONS, ConfigValue::Int(connections));
         }
     }
 
@@ -211,6 +232,12 @@ impl BrokerConfig {
     }
 }
 
+/// What the default limits let partitions, connections, groups, producers and sockets take of `room`. The reserves of groups and producers
+/// are half of their shares.
+const fn state_bytes_max(room: u64) -> u64 {
+    room / 8 + room / 16 + 4 * (room / STATE_DIVISOR)
+}
+
 fn overhead_bytes(config: &BrokerConfig) -> u64 {
     BYTES_PER_PROCESS + u64::from(config.millrace.shards) * BYTES_PER_SHARD
 }
@@ -220,6 +247,19 @@ impl BrokerConfig {
     #[doc(hidden)]
     pub fn replicas_max(&self) -> Option<usize> {
         usize::try_from(self.settings.limit(PARTITIONS)? / 100 * 100).ok()
+    }
+
+    /// `millrace.producer.memory.bytes`, or no limit if the memory of the machine is unknown.
+    #[doc(hidden)]
+    pub fn producer_memory_bytes(&self) -> usize {
+        let bytes = self.settings.limit(PRODUCER_MEMORY).and_then(|it| it.try_into().ok());
+        bytes.unwrap_or(usize::MAX)
+    }
+
+    /// `millrace.socket.memory.bytes`, if it is set or follows from the memory limit.
+    #[doc(hidden)]
+    pub fn socket_memory_bytes(&self) -> Option<usize> {
+        self.settings.limit(SOCKET_MEMORY)?.try_into().ok()
     }
 
     /// `millrace.group.memory.bytes`, whose default follows `millrace.memory.bytes`.
@@ -260,11 +300,11 @@ mod tests {
             ("", NONE, NONE, (31, 512)),
             ("", NONE, 1_024, (16, 512)),
             ("", 2_048, NONE, (25, 512)),
-            ("", 256, 1_024, (3, 114)),
+            ("", 256, 1_024, (3, 60)),
             ("", 60, NONE, (1, 16)),
-            ("log.dirs=/a,/b,/c,/d", 256, NONE, (4, 101)),
-            ("millrace.shards=1", 256, NONE, (1, 141)),
-            ("millrace.pin.cores=0-4", 256, 64, (5, 88)),
+            ("log.dirs=/a,/b,/c,/d", 256, NONE, (4, 40)),
+            ("millrace.shards=1", 256, NONE, (1, 100)),
+            ("millrace.pin.cores=0-4", 256, 64, (5, 20)),
             ("millrace.memory.bytes=209715200", 256, NONE, (1, 200)),
         ] {
             assert_eq!(
@@ -295,9 +335,9 @@ mod tests {
         for (properties, machine_mib, limit_mib, expected_mib) in [
             ("", 16_384, u64::MAX, 1_024),
             ("", 0, u64::MAX, 1_024),
-            ("", 2_048, u64::MAX, 512),
-            ("", 16_384, 1_024, 256),
-            ("", 16_384, 128, 64),
+            ("", 2_048, u64::MAX, 128),
+            ("", 16_384, 1_024, 64),
+            ("", 16_384, 128, 8),
             ("millrace.memory.bytes=16777216", 16_384, u64::MAX, 256),
             ("millrace.group.memory.bytes=1073741824", 16_384, 1_024, 1_024),
         ] {
@@ -310,6 +350,25 @@ mod tests {
             let fitted = limits.fit(load(properties.as_bytes(), &[], &host).unwrap()).unwrap();
             let config = fitted.config.with_overrides(&BrokerOverrides::default()).unwrap();
             assert_eq!(config.group_memory_bytes() >> 20, expected_mib, "{properties} {limits:?}");
+        }
+    }
+
+    #[test]
+    fn all_shares_together_fit_into_a_container() {
+        for (cores, mib) in [(2, 256), (16, 256), (2, 512), (16, 512), (16, 1_024), (64, 8_192)] {
+            let memory_bytes = mib * MIB;
+            let limits =
+                ResourceLimits { memory_bytes, discardable_bytes: 1 << 40, open_files: u64::MAX };
+            let loaded = load(b"", &[], &HostEnvironment { cores, host_name: None });
+            let fitted = limits.fit(loaded.unwrap()).unwrap().config;
+            let config = fitted.with_overrides(&BrokerOverrides::default()).unwrap();
+            assert_eq!(config.network, fitted.network, "dynamic settings keep the defaults");
+            let counted = config.replicas_max().unwrap() + config.network.connections_max as usize;
+            let state = counted * 6 * 1024
+                + (config.group_memory_bytes() + config.producer_memory_bytes()) / 2 * 3
+                + config.socket_memory_bytes().unwrap();
+            let all = state as u64 + config.millrace.memory_bytes + overhead_bytes(&config);
+            assert!((memory_bytes / 10 * 7..=memory_bytes).contains(&all), "{cores} {mib}: {all}");
         }
     }
 

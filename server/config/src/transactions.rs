@@ -6,9 +6,6 @@ use millrace_metadata::controller::internal_topics::InternalTopicConfig;
 use super::internal_topic;
 use super::settings::Settings;
 
-/// A coordinator may use this fraction of `millrace.memory.bytes` for transactional ids, in addition to that memory.
-const ID_MEMORY_DIVISOR: i64 = 16;
-
 /// Transactions and their topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TransactionsConfig {
@@ -20,7 +17,6 @@ pub struct TransactionsConfig {
 
 pub(super) fn read(s: &Settings) -> TransactionsConfig {
     let int = |name| i32::try_from(s.integer(name)).unwrap_or(i32::MAX);
-    let id_bytes = usize::try_from(s.integer("millrace.memory.bytes") / ID_MEMORY_DIVISOR);
     TransactionsConfig {
         coordinator: TransactionConfig {
             timeout_ms_max: int("transaction.max.timeout.ms"),
@@ -30,9 +26,6 @@ pub(super) fn read(s: &Settings) -> TransactionsConfig {
             id_expiration_check_ms: s
                 .count("transaction.remove.expired.transaction.cleanup.interval.ms"),
             wait_ms_max: s.count("add.partitions.to.txn.retry.backoff.max.ms"),
-            memory_bytes_max: id_bytes
-                .unwrap_or(usize::MAX)
-                .max(TransactionConfig::default().memory_bytes_max),
         },
         topic: internal_topic::read(s, "transaction.state.log"),
     }

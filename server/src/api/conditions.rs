@@ -3,11 +3,12 @@
 use std::rc::Rc;
 
 use millrace_engine::shard::call::GetStats;
+use millrace_engine::shard::stats::MemoryStats;
 
 use super::{Broker, mirrors, trends};
 
-/// The threshold of the alert `MillraceGroupMemoryAlmostFull`.
-const GROUP_MEMORY_PERCENT_MAX: usize = 80;
+/// The threshold of the alerts `MillraceGroupMemoryAlmostFull` and `MillraceProducerMemoryAlmostFull`.
+const LIMIT_PERCENT_MAX: usize = 80;
 
 /// Returns the conditions that only the admin port knows.
 pub(crate) type NodeConditions = Box<dyn Fn() -> Option<Vec<String>>>;
@@ -16,20 +17,29 @@ pub(crate) type NodeConditions = Box<dyn Fn() -> Option<Vec<String>>>;
 pub(super) async fn describe(broker: &Rc<Broker>) -> String {
     let client = &broker.client;
     let calls: Vec<_> = (0..client.shards()).map(|shard| client.call(shard, GetStats)).collect();
-    let (mut failed, mut corrupt, mut lost, mut group_bytes) = (0, 0, 0, 0);
+    let (mut failed, mut corrupt, mut lost, mut partitions) = (0, 0, 0, 0);
+    let mut memory = MemoryStats::default();
     for call in calls {
         let stats = call.await;
         failed += stats.partitions_failed as u64;
         corrupt += stats.corrupt_ranges;
         lost += stats.unrecoverable_tails as u64;
-        group_bytes = stats.group_memory_bytes;
+        partitions += stats.partitions_open + stats.partitions_opening + stats.partitions_failed;
+        memory = stats.memory;
     }
     let counts = [("failed-replicas", failed), ("corrupt-ranges", corrupt), ("lost-tails", lost)];
     let counts = counts.into_iter().filter(|(_, count)| *count > 0);
     let mut lines: Vec<_> = counts.map(|(name, count)| format!("{name}={count}")).collect();
-    let percent = group_bytes * 100 / broker.config.group_memory_bytes().max(1);
-    if percent >= GROUP_MEMORY_PERCENT_MAX {
-        lines.push(format!("group-memory={percent} % used"));
+    let config = &broker.config;
+    for (name, used, limit) in [
+        ("group-memory", memory.groups, config.group_memory_bytes()),
+        ("producer-memory", memory.producers, config.producer_memory_bytes()),
+        ("partition-limit", partitions, config.replicas_max().unwrap_or(usize::MAX)),
+    ] {
+        let percent = used * 100 / limit.max(1);
+        if percent >= LIMIT_PERCENT_MAX {
+            lines.push(format!("{name}={percent} % used"));
+        }
     }
     let rejected = broker.config.tls.contexts.iter().filter(|(_, context)| context.has_failed());
     lines.extend(rejected.map(|(name, _)| format!("rejected-certificates=listener {name}")));

@@ -97,6 +97,8 @@ pub struct Broker {
     pub(super) mirrors: Mirrors,
     pub(crate) tiering: HostedTiering,
     pub(super) transaction_requests: TransactionRequests,
+    /// The main budget for requests, once the shards share it.
+    pub(crate) request_memory: MemoryBudget,
     /// The memory budget for fetched records.
     pub response_memory: ResponseMemory,
     /// The throttle of what followers fetch.
@@ -167,6 +169,7 @@ impl Broker {
             mirrors: Mirrors::default(),
             tiering: HostedTiering::default(),
             transaction_requests: TransactionRequests::default(),
+            request_memory: MemoryBudget::new(0),
             response_memory: ResponseMemory::new(
                 usize::try_from(response_bytes).unwrap_or(usize::MAX),
                 has_followers,

@@ -20,8 +20,9 @@ use millrace_metadata::configs::{ConfigResource, ResourceKind};
 use millrace_metadata::controller::topic_name;
 
 use super::api_error::ApiError;
-use super::authorization::Operation;
+use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext, Service, conditions, loggers, node_logins};
+use crate::cluster::protections;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::describe_configs::{
     DescribeConfigsRequestResource, DescribeConfigsResponseConfig, DescribeConfigsResponseResource,
@@ -36,6 +37,10 @@ const TIERING_STATUS: &str = "millrace.tiering.status";
 const QUARANTINED: &str = "millrace.quarantined.directories";
 /// The other problems of the broker.
 const CONDITIONS: &str = "millrace.conditions";
+/// Its memory by use.
+const MEMORY_USE: &str = "millrace.memory.use";
+/// Present if a controller lacks a protection that a broker requires, and so is about to exit.
+const MISSING_PROTECTION: &str = "millrace.missing.protection";
 
 pub(super) async fn handle(
     node: &Service,
@@ -46,13 +51,21 @@ pub(super) async fn handle(
         return response;
     }
     let mut states = Vec::new();
+    let is_asked = |name| request.resources.iter().any(|it| asks_for(it, name));
+    let operation = Operation::DescribeConfigs;
+    // This opens connections.
+    if is_asked(MISSING_PROTECTION) && node.is_authorized(context, operation, Resource::Cluster) {
+        states.extend(missing_protection(node).await.map(|it| state(MISSING_PROTECTION, it)));
+    }
     if let Some(broker) = node.broker() {
-        let is_asked = |name| request.resources.iter().any(|it| asks_for(it, name));
         if is_asked(TIERING_STATUS) {
             states.extend(tiering_status(broker).await);
         }
         if is_asked(QUARANTINED) {
             states.push(quarantined(broker).await);
+        }
+        if is_asked(MEMORY_USE) {
+            states.push(state(MEMORY_USE, super::memory_use::describe(broker).await));
         }
         if is_asked(CONDITIONS) {
             states.push(state(CONDITIONS, conditions::describe(broker).await));
@@ -73,7 +86,6 @@ pub(super) async fn handle(
     };
     let results = request.resources.into_iter().map(|resource| {
         let kind = ResourceKind(resource.resource_type);
-        let operation = Operation::DescribeConfigs;
         let authorization =
             node.authorize_configs(context, operation, kind, &resource.resource_name);
         let described = match (&request_error, authorization) {
@@ -105,6 +117,16 @@ pub(super) async fn handle(
 fn asks_for(resource: &DescribeConfigsRequestResource, name: &str) -> bool {
     ResourceKind(resource.resource_type) == ResourceKind::BROKER
         && resource.configuration_keys.iter().flatten().any(|key| key.as_str() == name)
+}
+
+async fn missing_protection(node: &Service) -> Option<String> {
+    match node.metadata_owner.own_quorum() {
+        Some(controller) => controller.pending_refusal(),
+        None => {
+            let (env, cluster) = (node.client.env(), node.config.cluster.as_ref()?);
+            Box::pin(protections::refusal_of_broker(env, &node.config, cluster)).await
+        }
+    }
 }
 
 async fn tiering_status(broker: &Broker) -> Option<DescribeConfigsResponseConfig> {

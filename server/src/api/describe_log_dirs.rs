@@ -67,9 +67,11 @@ pub(super) async fn handle(
         let topics = topics.into_iter();
         let topics =
             topics.map(|(name, partitions)| DescribeLogDirsResponseTopic { name, partitions });
-        let is_online = !broker.client.signals().disks.has_failed(index);
+        let disks = &broker.client.signals().disks;
+        let space =
+            (!disks.has_failed(index)).then(|| disk_space(path, disks.returnable_bytes(index)));
         let is_cordoned = config.cordoned_log_dirs.contains(&index);
-        DescribeLogDirsResponseDir { is_cordoned, ..log_dir(path, is_online, topics.collect()) }
+        DescribeLogDirsResponseDir { is_cordoned, ..log_dir(path, space, topics.collect()) }
     });
     DescribeLogDirsResponse { results: results.collect(), ..DescribeLogDirsResponse::default() }
 }
@@ -109,13 +111,14 @@ pub(super) fn absolute_path(path: &Path) -> String {
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned()).display().to_string()
 }
 
+/// An offline directory has no `space`.
 fn log_dir(
     path: &Path,
-    is_online: bool,
+    space: Option<std::io::Result<(i64, i64)>>,
     topics: Vec<DescribeLogDirsResponseTopic>,
 ) -> DescribeLogDirsResponseDir {
     let absolute = absolute_path(path);
-    let (total_bytes, usable_bytes, error) = match is_online.then(|| disk_space(path)) {
+    let (total_bytes, usable_bytes, error) = match space {
         None => (-1, -1, ErrorCode::KafkaStorageError),
         Some(Ok((total, usable))) => (total, usable, ErrorCode::None),
         Some(Err(error)) => {
@@ -133,15 +136,16 @@ fn log_dir(
     }
 }
 
-/// The total and usable bytes of the file system that contains `path`.
+/// The total and usable bytes of the file system that contains `path`. Records can also use the `returnable` bytes of the broker.
 ///
 /// # Errors
 /// If the path cannot be accessed.
-pub fn disk_space(path: &Path) -> std::io::Result<(i64, i64)> {
+pub fn disk_space(path: &Path, returnable: u64) -> std::io::Result<(i64, i64)> {
     let stat = rustix::fs::statvfs(path)?;
     let bytes =
         |blocks: u64| i64::try_from(blocks.saturating_mul(stat.f_frsize)).unwrap_or(i64::MAX);
-    Ok((bytes(stat.f_blocks), bytes(stat.f_bavail)))
+    let total = bytes(stat.f_blocks);
+    Ok((total, bytes(stat.f_bavail).saturating_add_unsigned(returnable).min(total)))
 }
 
 #[cfg(test)]
@@ -150,13 +154,14 @@ mod tests {
 
     #[test]
     fn missing_and_offline_directories_have_a_storage_error() {
-        let (total, usable) = disk_space(Path::new(".")).expect("there is a current directory");
+        let (total, usable) = disk_space(Path::new("."), 0).expect("there is a current directory");
         assert!(0 < total && usable <= total);
-        let dir = log_dir(Path::new("/nowhere/at/all"), true, vec![]);
+        let missing = Path::new("/nowhere/at/all");
+        let dir = log_dir(missing, Some(disk_space(missing, 0)), vec![]);
         assert_eq!((dir.error_code, dir.total_bytes), (56, -1));
-        let dir = log_dir(Path::new("."), false, vec![DescribeLogDirsResponseTopic::default()]);
+        let dir = log_dir(Path::new("."), None, vec![DescribeLogDirsResponseTopic::default()]);
         assert_eq!((dir.error_code, dir.total_bytes, dir.topics.len()), (56, -1, 0));
-        let dir = log_dir(Path::new("/nowhere/at/all"), true, vec![]);
+        let dir = log_dir(missing, Some(disk_space(missing, 0)), vec![]);
         assert_eq!(dir.log_dir, "/nowhere/at/all");
     }
 }

@@ -11,6 +11,7 @@ use millrace_base::typed_call::TypedCall;
 use millrace_coordinators::coordinator::ProducerIdAndEpoch;
 use millrace_coordinators::transaction::call::InitProducer;
 use millrace_coordinators::transaction::{TransactionCall, TransactionError};
+use millrace_engine::shard::call::AdmitProducer;
 use millrace_formats::types::ProducerId;
 use millrace_metadata::controller::call::{AllocateProducerIds, ProducerIdBlock};
 use millrace_metadata::features::TRANSACTION_VERSION;
@@ -89,6 +90,10 @@ async fn init(
         (id, epoch) => Some(ProducerIdAndEpoch { id, epoch }),
     };
     let Some(id) = request.transactional_id.as_deref() else {
+        if expected.is_none() && !broker.client.call(broker.client.shard(), AdmitProducer).await {
+            // All clients retry this, because Kafka answers so while it has no ids.
+            return Err(ErrorCode::CoordinatorLoadInProgress);
+        }
         // Like in Kafka, a producer without a transactional id gets a new producer id even if it already has one.
         return Ok(ProducerIdAndEpoch { id: next_producer_id(broker).await?, epoch: 0 });
     };

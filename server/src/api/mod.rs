@@ -87,6 +87,7 @@ mod list_offsets;
 mod list_partition_reassignments;
 mod list_transactions;
 mod loggers;
+pub(crate) mod memory_use;
 mod metadata;
 mod offset_commit;
 mod offset_delete;

@@ -28,7 +28,7 @@ pub(super) fn features(config: &BrokerConfig) -> impl Iterator<Item = FeatureRan
 }
 
 /// Why this broker must not join the configured controllers.
-pub(super) async fn refusal_of_broker(
+pub(crate) async fn refusal_of_broker(
     env: &Env,
     config: &BrokerConfig,
     cluster: &ClusterConfig,

@@ -10,6 +10,7 @@ pub mod transport;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use millrace_base::typed_call::TypedCall;
 use millrace_config::BrokerConfig;
@@ -110,6 +111,14 @@ impl QuorumController {
         let brokers = image.cluster.brokers.values().map(|broker| &**broker);
         self.fencing.on_brokers(brokers.filter(|broker| !inherited.contains(&broker.id)));
         self.client.set_image(image);
+        self.report.is_in_doubt.store(self.pending_refusal().is_some(), Ordering::Relaxed);
+    }
+
+    /// Why this controller ends the process soon, unless it turns out that these brokers have stopped.
+    pub(crate) fn pending_refusal(&self) -> Option<String> {
+        let image = self.client.image();
+        let mut unfenced = image.cluster.brokers.values().filter(|it| !it.fenced);
+        unfenced.find_map(|it| self.refusal_for(it.id, &it.features))
     }
 
     /// Serves no further client, and ends the process.

@@ -97,6 +97,8 @@ pub struct ControllerReport {
     pub has_broker: AtomicBool,
     /// Whether the controller has to stop. The main thread sets it.
     pub is_stopping: AtomicBool,
+    /// Whether the controller lacks a protection of a broker that may be running.
+    pub(super) is_in_doubt: AtomicBool,
     has_quorum: AtomicBool,
     is_dependable: AtomicBool,
     cluster_id: OnceLock<String>,
@@ -112,6 +114,7 @@ impl Default for ControllerReport {
             is_stuck: AtomicBool::new(false),
             has_broker: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
+            is_in_doubt: AtomicBool::new(false),
             has_quorum: AtomicBool::new(false),
             is_dependable: AtomicBool::new(false),
             cluster_id: OnceLock::new(),
@@ -139,9 +142,9 @@ impl ControllerReport {
         self.has_quorum.load(Ordering::Relaxed)
     }
 
-    /// See [`QuorumStatus::is_dependable`].
+    /// See [`QuorumStatus::is_dependable`]. A controller that may have to end its process is not.
     pub fn is_dependable(&self) -> bool {
-        self.is_dependable.load(Ordering::Relaxed)
+        self.is_dependable.load(Ordering::Relaxed) && !self.is_in_doubt.load(Ordering::Relaxed)
     }
 
     /// Only the first failure is kept.

@@ -36,6 +36,7 @@ fn report(shard: ShardId, inventory: Inventory) -> ShardReport {
         fetch_sessions: [0; 3],
         image: Default::default(),
         stats: millrace_engine::shard::stats::ShardStats::default(),
+        memory: Default::default(),
         is_retention_suspended: false,
         inventory,
         mirrors: Default::default(),

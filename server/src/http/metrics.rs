@@ -13,6 +13,7 @@ use super::cluster_view::ClusterView;
 use super::controller_metrics::put_controller;
 use super::health::Health;
 use super::kafka_metrics::put_kafka_metrics;
+use super::memory_metrics::put_memory;
 use super::mirror_metrics::put_mirrors;
 use super::process::ProcessStats;
 use super::prometheus::{Exposition, MetricFamily, MetricType};
@@ -40,7 +41,7 @@ pub(super) fn exposition(
     put_broker(&mut out, broker);
     put_counters(&mut out, &broker.counters);
     put_engine(&mut out, reports);
-    put_group_memory(&mut out, broker, reports);
+    put_memory(&mut out, &broker.config, reports);
     put_replication(&mut out, reports);
     let help = "Whether a write to a disk has made no progress for 10 seconds.";
     out.family(MetricType::Gauge, "millrace_writes_stalled", help)
@@ -107,7 +108,7 @@ fn put_broker(out: &mut Exposition, broker: &AdminState) {
 }
 
 pub(super) fn put_process(out: &mut Exposition) {
-    let ProcessStats { cpu_s, start_s, resident_bytes, threads, open_fds } =
+    let ProcessStats { cpu_s, start_s, resident_bytes, threads, open_fds, .. } =
         ProcessStats::current();
     let mut put = |kind, name, help: &str, value: Option<f64>| {
         if let Some(value) = value {
@@ -127,21 +128,14 @@ pub(super) fn put_process(out: &mut Exposition) {
     put(MetricType::Gauge, "process_max_fds", "The limit of open file descriptors.", max_fds);
 }
 
-fn put_group_memory(out: &mut Exposition, broker: &AdminState, reports: &[ShardReport]) {
-    let used = reports.iter().map(|report| report.stats.group_memory_bytes).max();
-    let help = "Estimated memory of the groups, offsets and share partitions that this broker coordinates.";
-    out.family(MetricType::Gauge, "millrace_group_memory_bytes", help).put(&[], used.unwrap_or(0));
-    let help = "Memory of groups above which new ones are refused.";
-    out.family(MetricType::Gauge, "millrace_group_memory_limit_bytes", help)
-        .put(&[], broker.config.group_memory_bytes());
-}
-
 fn put_disk_space(out: &mut Exposition, broker: &AdminState) {
     let online = broker.log_dirs().filter(|log_dir| log_dir.is_online);
     let spaces: Vec<_> = online
-        .filter_map(|log_dir| Some((disk_space(&log_dir.path).ok()?, log_dir.path)))
+        .filter_map(|log_dir| {
+            Some((disk_space(&log_dir.path, log_dir.returnable_bytes).ok()?, log_dir.path))
+        })
         .collect();
-    let help = "Free bytes in the file system of the log directory.";
+    let help = "Bytes that records can still use in the file system of the log directory.";
     let mut family = out.family(MetricType::Gauge, "millrace_log_dir_free_bytes", help);
     for ((_, free), path) in &spaces {
         family.put(&[("log_dir", &path.display())], free);

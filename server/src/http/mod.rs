@@ -11,6 +11,7 @@ mod group_counts;
 mod health;
 mod kafka_metrics;
 mod mbeans;
+mod memory_metrics;
 mod metrics;
 mod mirror_metrics;
 mod node_report;
@@ -95,6 +96,8 @@ const NO_SHARD: u32 = u32::MAX;
 struct LogDir {
     path: PathBuf,
     is_online: bool,
+    /// The space that records can use besides the free one. Bytes.
+    returnable_bytes: u64,
 }
 
 impl AdminState {
@@ -144,9 +147,7 @@ impl AdminState {
     }
 
     fn log_dirs(&self) -> impl Iterator<Item = LogDir> {
-        let has_failed = |index| {
-            self.running.get().is_some_and(|running| running.signals.disks.has_failed(index))
-        };
+        let disks = self.running.get().map(|running| &running.signals.disks);
         let dirs = match &self.config.controller {
             Some(controller) if !self.config.has_broker() => {
                 std::slice::from_ref(&controller.metadata_dir)
@@ -155,7 +156,8 @@ impl AdminState {
         };
         dirs.iter().enumerate().map(move |(index, path)| LogDir {
             path: std::path::absolute(path).unwrap_or_else(|_| path.clone()),
-            is_online: !has_failed(index),
+            is_online: !disks.is_some_and(|it| it.has_failed(index)),
+            returnable_bytes: disks.map_or(0, |it| it.returnable_bytes(index)),
         })
     }
 

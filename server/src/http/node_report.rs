@@ -35,16 +35,16 @@ impl AdminState {
     pub fn disks(&self) -> Vec<Disk> {
         let mut disks = Vec::new();
         for (index, dir) in self.log_dirs().enumerate() {
-            disks.push(disk(&dir.path, dir.is_online));
+            disks.push(disk(&dir.path, dir.is_online, dir.returnable_bytes));
             let wal = self.config.wal_dirs.get(index).filter(|wal| **wal != dir.path);
-            disks.extend(wal.map(|wal| disk(wal, dir.is_online)));
+            disks.extend(wal.map(|wal| disk(wal, dir.is_online, 0)));
         }
         disks
     }
 }
 
-fn disk(path: &Path, is_online: bool) -> Disk {
-    let space = if is_online { disk_space(path).ok() } else { None };
+fn disk(path: &Path, is_online: bool, returnable_bytes: u64) -> Disk {
+    let space = if is_online { disk_space(path, returnable_bytes).ok() } else { None };
     let (total_bytes, free_bytes) =
         space.map(|(total, free)| (total.cast_unsigned(), free.cast_unsigned())).unzip();
     Disk { path: path.display().to_string(), is_online, total_bytes, free_bytes }

@@ -22,6 +22,7 @@ use tokio::time::timeout;
 use super::RunningBroker;
 use super::group_counts::GroupCounts;
 use super::share_metrics::ShareInventory;
+use crate::api::memory_use::ShardMemory;
 use crate::api::{Broker, mirrors};
 use crate::limits::{ADMIN_QUEUE_MAX, ADMIN_SHARD_TIMEOUT_MS};
 use crate::metrics::KeyedCounters;
@@ -90,6 +91,8 @@ pub struct ShardReport {
     pub image: Arc<MetadataImage>,
     /// Counters of the engine.
     pub stats: ShardStats,
+    /// Its memory by use.
+    pub memory: ShardMemory,
     /// `millrace.retention.suspended`.
     pub is_retention_suspended: bool,
     /// Empty unless requested.
@@ -246,6 +249,7 @@ async fn report(ctx: &Rc<Broker>, content: ReportContent) -> ShardReport {
         sockets: ctx.metrics.sockets.counts(),
         fetch_sessions: ctx.fetch_sessions.counts(),
         image: ctx.image(),
+        memory: ShardMemory::of(ctx, &stats),
         stats,
         is_retention_suspended: BrokerOverrides::of(&ctx.image().configs, ctx.node_id())
             .suspends_retention(),

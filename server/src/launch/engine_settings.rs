@@ -8,6 +8,7 @@ use millrace_config::cluster::CLUSTER_ID;
 use millrace_config::dynamic::ServerProperties;
 use millrace_config::listeners::Listener;
 use millrace_config::topology::Topology;
+use millrace_coordinators::coordinator::budget::ProducerBudget;
 use millrace_coordinators::group::{GroupConfig, StateBudget};
 use millrace_engine::boot::{EngineSettings, ScrubSettings};
 use millrace_engine::shard::CommitStrategy;
@@ -33,6 +34,7 @@ pub(super) fn engine_settings(config: &Arc<BrokerConfig>, addresses: &Addresses)
         node_id: config.node_id,
         cluster_id: configured_cluster_id(config),
         has_controller: config.mode().has_controller(),
+        controller_dir: config.controller.as_ref().map(|it| it.metadata_dir.clone()),
         rack: config.rack.clone(),
         log_dirs: config.log_dirs.clone(),
         wal_dirs: config.wal_dirs.clone(),
@@ -56,6 +58,7 @@ pub(super) fn engine_settings(config: &Arc<BrokerConfig>, addresses: &Addresses)
         validate_records: millrace.validation == RecordValidation::Deep,
         group: group_config(config),
         transaction: config.transactions.coordinator,
+        producer_budget: ProducerBudget::new(config.producer_memory_bytes()),
         share: config.share.coordinator,
         producer_expiration_check_ms: config.producer_id_expiration_check_interval_ms,
         retention_check_ms: config.retention_check_interval_ms,
@@ -248,9 +251,6 @@ mod tests {
         let default = settings("");
         let small = settings("millrace.memory.bytes=268435456");
         assert_eq!(small.memory_bytes, default.memory_bytes / 2);
-        let large = settings("millrace.memory.bytes=2147483648");
-        let id_bytes = [&small, &default, &large].map(|it| it.transaction.memory_bytes_max);
-        assert_eq!(id_bytes, [32 << 20, 32 << 20, 128 << 20]);
         assert_eq!(settings("millrace.read.cache.bytes=4096").read_cache_bytes, 4096);
         // Requests get what the engine does not.
         let requests = "socket.request.max.bytes=1048576\nqueued.max.request.bytes=1048576";

@@ -147,8 +147,8 @@ impl ServerTemplate {
     ) -> Option<Box<dyn FnOnce(Env) -> ClusterHooks + Send>> {
         let (config, cluster) = (Arc::clone(&self.config), self.config.cluster.clone()?);
         let lacks_leader = Arc::clone(&self.lacks_leader);
-        let is_sole_controller = cluster.controllers.len() == 1
-            && config.controller.as_ref().map(|it| &it.metadata_dir) == config.log_dirs.first();
+        let is_sole_controller = (config.controller.as_ref())
+            .is_some_and(|own| own.voters.len().max(own.bootstrap_servers.len()) <= 1);
         Some(Box::new(move |env| ClusterHooks {
             is_sole_controller,
             quorum: Rc::new(MetadataFetcher::reporting(env, &config, &cluster, lacks_leader)),
@@ -168,6 +168,7 @@ impl ServerTemplate {
         let mut broker = Broker::new(client, config, &identity.cluster_id, counters);
         broker.node.metadata_owner = metadata_owner(&broker);
         let request_memory = share_memory(&mut broker, &self.budgets, &self.follower_budgets);
+        broker.request_memory = request_memory.clone();
         broker.fetch_sessions = self.fetch_sessions;
         let broker = Rc::new(broker);
         let acceptor = Rc::new(Acceptor {

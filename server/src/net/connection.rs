@@ -20,6 +20,7 @@ use super::disconnect::CloseReason;
 use super::frame_memory::{FrameMemory, FrameNeed, holding};
 use super::session::{NextStep, Session};
 use super::slow_sender::SenderWatch;
+use super::socket_memory::BufferGrants;
 use crate::api::{self, Broker, Peer, Service, activity};
 use crate::limits::{
     ACK_POLL_INTERVAL_MS, DIRECT_RECEIVE_BYTES, SEND_BYTES, STALL_CHECK_INTERVAL_MS,
@@ -39,6 +40,7 @@ pub struct Connection<S> {
     pub(super) session: RefCell<Session>,
     /// The memory of requests in progress.
     request_memory: RefCell<Reservation>,
+    pub(super) buffers: BufferGrants,
     sender: SenderWatch,
     /// Raised when requests have completed, so that further ones may start.
     pub(super) progress: Event,
@@ -83,6 +85,7 @@ impl<S: StreamSocket> Connection<S> {
             peer,
             session,
             request_memory: RefCell::new(budget.reservation()),
+            buffers: BufferGrants::default(),
             sender: SenderWatch::default(),
             progress: Event::default(),
             last_progress: Cell::new(now),
@@ -236,6 +239,9 @@ impl<S: StreamSocket> Connection<S> {
         let bytes_max = self.session.borrow().receive_bytes_max();
         let received = self.stream.recv_up_to(bytes_max).await?;
         self.record_received(received.len())?;
+        if received.len() >= DIRECT_RECEIVE_BYTES {
+            self.buffers.on_large_receive(&self.stream);
+        }
         self.session
             .borrow_mut()
             .receive_with(&received, |bytes| self.node.frame_buffers.take(bytes));
@@ -248,6 +254,7 @@ impl<S: StreamSocket> Connection<S> {
         memory: &mut FrameMemory,
         frame_bytes: usize,
     ) -> Result<(), CloseReason> {
+        self.buffers.on_large_receive(&self.stream);
         let received_bytes = self.session.borrow().received_bytes();
         let mut bytes = self.session.borrow().capacity_for(frame_bytes, 0);
         if bytes < frame_bytes {
@@ -357,6 +364,9 @@ impl<S: StreamSocket> Connection<S> {
                     self.has_sent_records.set(true);
                     self.in_flight.replace(Some(InFlightResponse { started: now, memory }));
                     self.send_started.raise();
+                }
+                if responses.bytes >= DIRECT_RECEIVE_BYTES {
+                    self.buffers.on_large_send(&self.stream);
                 }
                 let (other, _sending) =
                     (self.other_request.take(), self.node.metrics.sockets.sending.clone());

@@ -25,6 +25,7 @@ use self::relocation::Established;
 use super::connection::Connection;
 use super::connection_rate::ConnectionRates;
 use super::disconnect::{CloseReason, log_disconnect};
+use super::socket_memory::{BufferGrants, SocketMemory};
 use super::tls::TlsListener;
 use crate::api::{Peer, Principal, Service};
 use crate::limits::{ACCEPT_PAUSE_MS, BROKER_DESCRIPTORS_DIVISOR, BROKER_DESCRIPTORS_MAX};
@@ -41,6 +42,7 @@ pub struct ConnectionQuotas {
     descriptors_max: u32,
     /// The listener that clients cannot lock other brokers out of.
     protected_listener: Option<String>,
+    socket_memory: Option<Arc<SocketMemory>>,
 }
 
 /// The limits of connections, which can change while the broker runs.
@@ -95,10 +97,11 @@ impl ConnectionQuotas {
             per_ip,
             descriptors_max,
             protected_listener: None,
+            socket_memory: None,
         }
     }
 
-    /// Also counts the connections of each listener, and protects the one between brokers.
+    /// Also counts the connections of each listener, protects the one between brokers, and limits the buffers of sockets.
     #[must_use]
     pub fn with_listeners(self, config: &BrokerConfig) -> Self {
         let of_controller = config.controller_listeners();
@@ -109,7 +112,8 @@ impl ConnectionQuotas {
             .map(|it| (it.name.clone(), Arc::default()))
             .collect();
         let protected_listener = protected_listener(config).map(str::to_owned);
-        Self { per_listener, protected_listener, ..self }
+        let socket_memory = config.socket_memory_bytes().map(SocketMemory::new);
+        Self { per_listener, protected_listener, socket_memory, ..self }
     }
 
     fn is_listener_full(&self, listener: &str, max: u32) -> bool {
@@ -358,9 +362,10 @@ impl Acceptor {
         self.node.metrics.connection_opened(listener);
         let (acceptor, listener) = (Rc::clone(self), Rc::clone(listener));
         let has_sasl = self.node.config.sasl.listeners.contains_key(&*listener);
+        let buffers = BufferGrants::new(self.quotas.socket_memory.as_ref(), &self.node.config);
         let state = move |principal| {
             let peer = Rc::new(Peer::new(address, listener, principal));
-            Established { peer, permit, received: BytesMut::new() }
+            Established { peer, permit, buffers, received: BytesMut::new() }
         };
         let env = self.node.client.env();
         // Each transport has its own kind of task, so plaintext does not pay for TLS.
@@ -389,8 +394,9 @@ impl Acceptor {
         state: &mut Established,
     ) -> Option<(ShardId, S)> {
         let Self { node, request_memory, .. } = self;
-        let connection =
+        let mut connection =
             Connection::new(node.clone(), stream, Rc::clone(&state.peer), request_memory);
+        connection.buffers = std::mem::take(&mut state.buffers);
         connection.session.borrow_mut().return_buffer(std::mem::take(&mut state.received));
         let reason = connection.run(request_memory.reservation()).await;
         let CloseReason::Relocated(to) = reason else {
@@ -398,6 +404,7 @@ impl Acceptor {
             return None;
         };
         (state.received, _) = connection.session.borrow_mut().take_buffer(0);
+        state.buffers = connection.buffers;
         Some((to, connection.stream))
     }
 
@@ -414,7 +421,7 @@ impl Acceptor {
 /// Unless configured explicitly, the kernel sizes the socket buffers automatically: Kafka's default of 100 KiB would slow down fetches.
 fn socket_options(config: &BrokerConfig) -> SocketOptions {
     let (send_buffer_bytes, receive_buffer_bytes) = socket_buffers(config);
-    SocketOptions { send_buffer_bytes, receive_buffer_bytes }
+    SocketOptions { send_buffer_bytes, receive_buffer_bytes, unsent_bytes_max: None }
 }
 
 /// The configured sizes of the send and the receive buffer.

@@ -19,4 +19,5 @@ mod handshake;
 pub mod listener;
 pub mod session;
 mod slow_sender;
+mod socket_memory;
 pub(crate) mod tls;

@@ -37,13 +37,17 @@ impl Broker {
         broker
     }
 
+    pub fn dir_of(name: &str) -> PathBuf {
+        PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(name)
+    }
+
     /// Starts a process with an empty directory.
     pub fn spawn(name: &str, overrides: &[&str]) -> Self {
         Self::spawn_after("", name, overrides)
     }
 
     pub fn spawn_after(prelude: &str, name: &str, overrides: &[&str]) -> Self {
-        let dir = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(name);
+        let dir = Self::dir_of(name);
         drop(std::fs::remove_dir_all(&dir));
         std::fs::create_dir_all(&dir).unwrap();
         Self { process: Self::run(prelude, &dir, overrides), port: 0, dir }

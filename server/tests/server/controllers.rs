@@ -124,17 +124,21 @@ fn sole_controller_keeps_kafka_out_until_it_has_stopped_cleanly() {
     let single = settings(0, &[unused_port()]);
     let voters = single[2].replace("bootstrap.servers=", "voters=0@");
     let own = [texts(&single), vec!["millrace.controller.quorum.enable=true", &voters]].concat();
-    let mut node = Broker::start("quorum-guard", &own);
-    let guard = node
-        .dir
-        .join("data/__cluster_metadata-0/millrace-must-start-and-stop-cleanly-first.snapshot");
-    node.process.kill().unwrap();
-    assert!(guard.exists());
-    node.respawn(&own);
-    node.wait_for_start();
-    node.terminate();
-    assert!(node.process.wait().unwrap().success(), "{}", node.log());
-    assert!(!guard.exists());
+    for dir in ["data", "metadata"] {
+        let name = format!("quorum-guard-{dir}");
+        let setting = format!("metadata.log.dir={}", Broker::dir_of(&name).join(dir).display());
+        let own = [&own[..], &[&setting]].concat();
+        let mut node = Broker::start(&name, &own);
+        let guard = "__cluster_metadata-0/millrace-must-start-and-stop-cleanly-first.snapshot";
+        let guard = node.dir.join(dir).join(guard);
+        node.process.kill().unwrap();
+        assert!(guard.exists());
+        node.respawn(&own);
+        node.wait_for_start();
+        node.terminate();
+        assert!(node.process.wait().unwrap().success(), "{}", node.log());
+        assert!(!guard.exists());
+    }
 }
 
 #[test]

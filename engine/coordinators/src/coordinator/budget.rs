@@ -1,6 +1,7 @@
-//! Limits the memory for the state of groups. All shards share one counter, so any coordinator can use the whole limit.
+//! Limits the memory for the state of groups and producers. All shards share a counter, so any of them can use the whole limit.
 //!
-//! Coordinators ask before a call adds state, and report their estimated size afterwards. Loading and deleting never ask.
+//! Coordinators and partitions ask before a call adds state, and report their estimated size afterwards. Loading, replicating and
+//! deleting never ask.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -8,13 +9,15 @@ use std::sync::atomic::Ordering::Relaxed;
 
 const LOGGED_ID_BYTES_MAX: usize = 255;
 
-/// What needs memory. The number says by how many eighths it may exceed the limit, so that abandoned groups do not stop running ones.
+/// What needs memory. The number says by how many eighths it may exceed the limit, so that abandoned state does not stop running clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Growth {
-    /// A group that does not exist yet.
-    NewGroup = 0,
+    /// A group or a producer that does not exist yet.
+    Newcomer = 0,
     /// Offsets, partitions or a topology, which outlast the members of their group.
     Lasting = 1,
+    /// A partition that a producer has not written to yet.
+    FurtherPartition = 2,
     /// A member that joins an existing group.
     NewMember = 3,
     /// The subscription or the assignment of a member.
@@ -35,7 +38,7 @@ struct Usage {
     loaded: AtomicUsize,
 }
 
-/// `millrace.group.memory.bytes`. Clones share their usage. The default has no limit.
+/// A limit such as `millrace.group.memory.bytes`. Clones share their usage. The default has no limit.
 #[derive(Debug, Clone)]
 pub struct StateBudget {
     bytes_max: usize,
@@ -64,15 +67,16 @@ impl StateBudget {
         Self { bytes_max, usage: Arc::default() }
     }
 
-    /// The estimated memory of all coordinators. Bytes.
+    /// The estimated memory on all shards. Bytes.
     #[must_use]
     pub fn used(&self) -> usize {
         self.usage.current.load(Relaxed)
     }
 
-    /// Whether `bytes` may be added. Existing groups also have their reserve if more than the limit was loaded, as after a failover.
-    pub(crate) fn has_room(&self, growth: Growth, bytes: usize) -> bool {
-        let loaded = if growth == Growth::NewGroup { 0 } else { self.usage.loaded.load(Relaxed) };
+    /// Whether `bytes` may be added. Existing clients also have their reserve if more than the limit was loaded, as after a failover.
+    #[must_use]
+    pub fn has_room(&self, growth: Growth, bytes: usize) -> bool {
+        let loaded = if growth == Growth::Newcomer { 0 } else { self.usage.loaded.load(Relaxed) };
         let ceiling =
             self.bytes_max.max(loaded).saturating_add(self.bytes_max / 8 * growth as usize);
         bytes == 0 || self.used().saturating_add(bytes) <= ceiling
@@ -99,19 +103,51 @@ impl StateBudget {
     }
 }
 
-/// The part of a budget that one coordinator uses, until it is dropped.
+/// `millrace.producer.memory.bytes`. The default has no limit.
+#[derive(Debug, Clone, Default)]
+pub struct ProducerBudget {
+    /// For what partitions remember of producers, and for transactional ids.
+    pub producers: StateBudget,
+    /// For the partitions of open transactions, which therefore continue however many producers there are.
+    pub open_transactions: StateBudget,
+}
+
+impl ProducerBudget {
+    /// What an operator can do when it is used up.
+    pub const REMEDY: &str = "let applications reuse their producers, lower producer.id.expiration.ms or \
+        transactional.id.expiration.ms, or raise millrace.producer.memory.bytes";
+
+    /// Creates an unused budget. With its reserves, it takes up to one and a half times `bytes_max`.
+    #[must_use]
+    pub fn new(bytes_max: usize) -> Self {
+        let open_transactions = StateBudget::new(bytes_max / 4);
+        Self { producers: StateBudget::new(bytes_max), open_transactions }
+    }
+}
+
+/// The part of a budget that one coordinator or shard uses, until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Charge {
-    pub(crate) budget: StateBudget,
+pub struct Charge {
+    /// The whole budget.
+    pub budget: StateBudget,
     current: usize,
 }
 
 impl Charge {
-    pub(crate) const fn new(budget: StateBudget) -> Self {
+    /// Creates a charge of no bytes.
+    #[must_use]
+    pub const fn new(budget: StateBudget) -> Self {
         Self { budget, current: 0 }
     }
 
-    pub(crate) fn set(&mut self, bytes: usize) {
+    /// The charged bytes.
+    #[must_use]
+    pub const fn bytes(&self) -> usize {
+        self.current
+    }
+
+    /// Changes the charged bytes.
+    pub fn set(&mut self, bytes: usize) {
         // Most calls change no size, and then do not write to memory that the shards share.
         if bytes == self.current {
             return;
@@ -124,7 +160,7 @@ impl Charge {
     }
 
     /// Notes that stored state has been added, which could not be refused.
-    pub(crate) fn mark_loaded(&self) {
+    pub fn mark_loaded(&self) {
         if self.current > 0 {
             self.budget.usage.loaded.fetch_max(self.budget.used(), Relaxed);
         }

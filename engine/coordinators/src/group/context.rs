@@ -65,7 +65,7 @@ impl<'a> Context<'a> {
         growth: Growth,
         bytes: usize,
     ) -> Result<(), GroupError> {
-        let growth = if self.is_new_group { Growth::NewGroup } else { growth };
+        let growth = if self.is_new_group { Growth::Newcomer } else { growth };
         Ok(self.config.budget.check(group_id, growth, bytes)?)
     }
 

@@ -1,7 +1,5 @@
 //! Settings of the transaction coordinator.
 
-use millrace_base::limits::TRANSACTION_STATE_BYTES_DEFAULT;
-
 /// Settings of the transaction coordinator. The defaults are Kafka's, and each comment names Kafka's setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TransactionConfig {
@@ -15,8 +13,6 @@ pub struct TransactionConfig {
     pub id_expiration_check_ms: u64,
     /// `add.partitions.to.txn.retry.backoff.max.ms`: how long a call waits for the markers of the previous transaction.
     pub wait_ms_max: u64,
-    /// Memory for transactional ids. The partitions of open transactions get as much again. Kafka has no such limit.
-    pub memory_bytes_max: usize,
 }
 
 impl Default for TransactionConfig {
@@ -27,7 +23,6 @@ impl Default for TransactionConfig {
             id_expiration_ms: 7 * 24 * 60 * 60 * 1000,
             id_expiration_check_ms: 3_600_000,
             wait_ms_max: 100,
-            memory_bytes_max: TRANSACTION_STATE_BYTES_DEFAULT,
         }
     }
 }

@@ -21,6 +21,7 @@ use super::config::TransactionConfig;
 use super::record::{self, TransactionRecord};
 use super::state::{Transaction, TransactionState};
 use super::store::{TransactionStats, TransactionStore};
+use crate::coordinator::budget::{Charge, Growth, ProducerBudget};
 use crate::coordinator::{
     Action, Coordinator, CoordinatorRecord, Markers, ProducerIdAndEpoch, SendError, Token,
     split_into_batches, stored_bytes,
@@ -55,7 +56,6 @@ pub struct TransactionCoordinator {
     /// Whether a stall has put off `timeout_check`.
     is_timeout_check_postponed: bool,
     expiration_check: Nanos,
-    has_reported_full: bool,
 }
 
 impl Coordinator for TransactionCoordinator {
@@ -88,6 +88,7 @@ impl Coordinator for TransactionCoordinator {
 
     fn on_loaded(&mut self, clock: Clock, metadata: &Arc<MetadataImage>, actions: &mut Actions) {
         self.read_metadata(metadata);
+        self.store.id_memory.mark_loaded();
         // The end of the log may not be committed, and the next leader may lack it. Markers and replies for open transactions
         // therefore wait for a new append, which repeats the state of one of them.
         let open: Vec<_> = self.store.open().map(|(id, it)| (Arc::clone(id), it.clone())).collect();
@@ -201,17 +202,30 @@ impl Coordinator for TransactionCoordinator {
     }
 }
 
+fn check_memory(memory: &Charge, what: &str) -> Result<(), TransactionError> {
+    if memory.budget.has_room(Growth::Newcomer, 1) {
+        return Ok(());
+    }
+    let remedy = ProducerBudget::REMEDY;
+    tracing::warn!("the memory for producers is used up, so new {what} are refused ({remedy})");
+    Err(TransactionError::Full)
+}
+
 impl TransactionCoordinator {
     /// Creates the coordinator of a partition, without transactional ids.
     #[must_use]
-    pub fn new(config: TransactionConfig, partition: TopicPartition) -> Self {
+    pub fn new(
+        config: TransactionConfig,
+        partition: TopicPartition,
+        budget: ProducerBudget,
+    ) -> Self {
         Self {
             config,
             partition,
             epoch: 0,
             level: 0,
             batch_bytes_max: usize::MAX,
-            store: TransactionStore::default(),
+            store: TransactionStore::new(budget),
             appends: VecDeque::new(),
             committed: 0,
             sends: BTreeMap::new(),
@@ -221,7 +235,6 @@ impl TransactionCoordinator {
             timeout_check: Nanos::NEVER,
             is_timeout_check_postponed: false,
             expiration_check: Nanos::NEVER,
-            has_reported_full: false,
         }
     }
 
@@ -317,7 +330,7 @@ impl TransactionCoordinator {
         let next = if let Ok(current) = self.find(id) {
             current.init(call, self.level, now_ms)?
         } else {
-            self.check_memory(self.store.id_bytes(), "transactional ids")?;
+            check_memory(&self.store.id_memory, "transactional ids")?;
             Transaction::first(call, now_ms)?
         };
         let (producer, is_aborting) = (next.producer, next.state.is_ending());
@@ -333,8 +346,7 @@ impl TransactionCoordinator {
     ) -> Result<(), TransactionError> {
         let id = &call.transactional_id;
         let Some(next) = self.find(id)?.add_partitions(call, now_ms)? else { return Ok(()) };
-        // Ids do not count here, because the log can have any number of them.
-        self.check_memory(self.store.partition_bytes(), "partitions of open transactions")?;
+        check_memory(&self.store.partition_memory, "partitions of open transactions")?;
         let encoded = record::encode(id, Some(&next), self.level, now_ms);
         if HEADER_BYTES + stored_bytes(&encoded) > self.batch_bytes_max {
             return Err(TransactionError::TooLarge);
@@ -368,21 +380,6 @@ impl TransactionCoordinator {
             state: it.state,
         };
         self.store.iter().filter(|(_, transaction)| passes(transaction)).map(listed).collect()
-    }
-
-    fn check_memory(&mut self, bytes: usize, what: &str) -> Result<(), TransactionError> {
-        if bytes < self.config.memory_bytes_max {
-            return Ok(());
-        }
-        if !std::mem::replace(&mut self.has_reported_full, true) {
-            tracing::error!(
-                partition = self.partition.partition,
-                ids = self.store.stats().ids,
-                "the transaction coordinator has too many {what} and refuses new ones (raise millrace.memory.bytes, \
-                let producers reuse their ids, or lower transactional.id.expiration.ms)"
-            );
-        }
-        Err(TransactionError::Full)
     }
 
     fn change(&mut self, id: &Arc<str>, next: Transaction, now_ms: TimestampMs, out: &mut Actions) {
@@ -469,7 +466,6 @@ impl TransactionCoordinator {
         for batch in split_into_batches(tombstones, self.batch_bytes_max) {
             self.append(batch, Vec::new(), actions);
         }
-        self.has_reported_full = false;
     }
 
     /// Sets the periodic checks, but only while they have something to look at.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use millrace_formats::types::TimestampMs;
 
 use super::state::Transaction;
+use crate::coordinator::budget::{Charge, ProducerBudget};
 
 /// The transactions of one coordinator, or of several.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -37,13 +38,13 @@ pub(super) struct Stored {
     pub(super) appends: u64,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct TransactionStore {
     by_id: BTreeMap<Arc<str>, Stored>,
     /// The open transactions by their start.
     open: BTreeSet<(TimestampMs, Arc<str>)>,
-    id_bytes: usize,
-    partition_bytes: usize,
+    pub(super) id_memory: Charge,
+    pub(super) partition_memory: Charge,
 }
 
 /// An estimate of the memory that a transactional id needs, including the unused parts of tree nodes.
@@ -57,6 +58,15 @@ fn bytes_of_partitions(transaction: &Transaction) -> usize {
 }
 
 impl TransactionStore {
+    pub(super) fn new(budget: ProducerBudget) -> Self {
+        Self {
+            by_id: BTreeMap::new(),
+            open: BTreeSet::new(),
+            id_memory: Charge::new(budget.producers),
+            partition_memory: Charge::new(budget.open_transactions),
+        }
+    }
+
     pub(super) fn get(&self, id: &str) -> Option<&Stored> {
         self.by_id.get(id)
     }
@@ -70,30 +80,32 @@ impl TransactionStore {
         self.open.iter().filter_map(|(_, id)| Some((id, &self.get(id)?.transaction)))
     }
 
-    pub(super) const fn id_bytes(&self) -> usize {
-        self.id_bytes
-    }
-
-    pub(super) const fn partition_bytes(&self) -> usize {
-        self.partition_bytes
-    }
-
     pub(super) fn set(&mut self, id: &Arc<str>, transaction: Transaction, appends: u64) {
-        self.remove(id);
-        self.id_bytes += bytes_of_id(id);
-        self.partition_bytes += bytes_of_partitions(&transaction);
-        if transaction.state.is_open() {
-            self.open.insert((transaction.start_ms, Arc::clone(id)));
-        }
-        self.by_id.insert(Arc::clone(id), Stored { transaction, appends });
+        self.replace(id, Some((Arc::clone(id), Stored { transaction, appends })));
     }
 
     pub(super) fn remove(&mut self, id: &str) {
+        self.replace(id, None);
+    }
+
+    fn replace(&mut self, id: &str, new: Option<(Arc<str>, Stored)>) {
+        let (mut id_bytes, mut partition_bytes) =
+            (self.id_memory.bytes(), self.partition_memory.bytes());
         if let Some((id, Stored { transaction, .. })) = self.by_id.remove_entry(id) {
-            self.id_bytes -= bytes_of_id(&id);
-            self.partition_bytes -= bytes_of_partitions(&transaction);
+            id_bytes -= bytes_of_id(&id);
+            partition_bytes -= bytes_of_partitions(&transaction);
             self.open.remove(&(transaction.start_ms, id));
         }
+        if let Some((id, stored)) = new {
+            id_bytes += bytes_of_id(&id);
+            partition_bytes += bytes_of_partitions(&stored.transaction);
+            if stored.transaction.state.is_open() {
+                self.open.insert((stored.transaction.start_ms, Arc::clone(&id)));
+            }
+            self.by_id.insert(id, stored);
+        }
+        self.id_memory.set(id_bytes);
+        self.partition_memory.set(partition_bytes);
     }
 
     pub(super) fn stats(&self) -> TransactionStats {

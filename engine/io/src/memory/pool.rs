@@ -84,6 +84,12 @@ impl Pool {
         self.used_bytes.load(Ordering::Relaxed)
     }
 
+    /// Memory that is kept for reuse. Bytes.
+    #[must_use]
+    pub fn free_bytes(&self) -> usize {
+        self.free_bytes.load(Ordering::Relaxed)
+    }
+
     /// Like [`Pool::trim`], for an idle shard. The allocator releases its free memory, too.
     pub fn release_idle(&self, keep: usize) {
         if self.trim(keep) > 0
@@ -134,8 +140,7 @@ impl Pool {
     pub fn lacks_free_chunks(&self, bytes: usize) -> bool {
         self.size_class(CHUNK_BYTES.get())
             .is_some_and(|free| free.len() * CHUNK_BYTES.get() < bytes)
-            && self.used_bytes() + self.free_bytes.load(Ordering::Relaxed) + bytes
-                <= self.bytes_max()
+            && self.used_bytes() + self.free_bytes() + bytes <= self.bytes_max()
     }
 
     /// Allocates `bytes` of new chunks and writes to them, so that later accesses cause no page faults. Dropping them adds them to

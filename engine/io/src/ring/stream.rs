@@ -103,6 +103,9 @@ impl StreamSocket for Stream {
 
     fn configure(&self, options: SocketOptions) -> io::Result<()> {
         self.socket().set_nodelay(true)?;
+        options
+            .unsent_bytes_max
+            .map_or(Ok(()), |it| SockRef::from(self.socket()).set_tcp_notsent_lowat(it))?;
         // The kernel doubles both sizes.
         let (socket, size) = (SockRef::from(self.socket()), |it: i32| it.cast_unsigned() as usize);
         options.send_buffer_bytes.map_or(Ok(()), |it| socket.set_send_buffer_size(size(it)))?;

@@ -27,7 +27,7 @@ impl ProducerStates {
             if let Some(offset) = entry.transaction_first_offset {
                 self.open.insert(offset, entry.producer_id);
             }
-            self.by_id.insert(entry.producer_id, producer);
+            self.by_id.insert(entry.producer_id, Box::new(producer));
         }
     }
 
@@ -38,17 +38,18 @@ impl ProducerStates {
                 && known.batches().len() >= producer.batches().len()
             {
                 let earlier = |first| producer.transaction_first_offset.unwrap_or(first).min(first);
-                producer = ProducerState {
+                *producer = ProducerState {
                     coordinator_epoch: known.coordinator_epoch.max(producer.coordinator_epoch),
                     transaction_first_offset: known.transaction_first_offset.map(earlier),
                     ..known
                 };
             }
+            let first_offset = producer.transaction_first_offset;
             let replaced = self.by_id.insert(id, producer);
             if let Some(first) = replaced.and_then(|it| it.transaction_first_offset) {
                 self.open.remove(&first);
             }
-            self.open.extend(producer.transaction_first_offset.map(|first| (first, id)));
+            self.open.extend(first_offset.map(|first| (first, id)));
         }
     }
 

@@ -3,6 +3,7 @@
 
 use millrace_base::Few;
 use millrace_base::inject_fault;
+use millrace_coordinators::coordinator::budget::{Growth, StateBudget};
 use millrace_formats::record::batch::BatchHeader;
 use millrace_formats::types::{Nanos, TopicPartition};
 
@@ -30,7 +31,12 @@ pub struct QueuedAppend {
 
 impl QueuedAppend {
     /// Checks what does not depend on the validation of the batch.
-    fn check(&self, partition: &Partition<PendingAppend>) -> Result<(), AppendError> {
+    fn check(
+        &self,
+        partition: &mut Partition<PendingAppend>,
+        producers: &StateBudget,
+        now: Clock,
+    ) -> Result<(), AppendError> {
         if partition.unrecoverable_tail.is_some() || partition.awaits_remote_end() {
             return Err(AppendError::Storage);
         }
@@ -44,6 +50,11 @@ impl QueuedAppend {
             && let Ok(header) = BatchHeader::parse(&self.item.records)
         {
             partition.producers.check_verified_batch(&header, verification)?;
+        }
+        if !producers.has_room(Growth::FurtherPartition, 1)
+            && !matches!(self.origin, AppendOrigin::Coordinator { .. })
+        {
+            partition.producers.check_known(&self.item.records, now.wall_ms)?;
         }
         Ok(())
     }
@@ -133,7 +144,7 @@ impl Shard {
             Some(_) => return Some(Err(AppendError::Storage)),
             None => return Some(Err(AppendError::NotLeader)),
         };
-        if let Err(error) = append.check(partition) {
+        if let Err(error) = append.check(partition, &self.memory.producers.budget, now) {
             return Some(Err(error));
         }
         let records = &append.item.records;

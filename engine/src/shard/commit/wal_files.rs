@@ -91,9 +91,18 @@ impl Shard {
 
     /// Limits the space that the log and its reserve take in the log directory.
     pub(in crate::shard) fn limit_wal(&mut self, bytes: u64) {
-        let copies = if self.commits.has_wal_volume() { 1 } else { 2 };
-        let files = usize::try_from(bytes / (copies * WAL_FILE_BYTES.get())).unwrap_or(usize::MAX);
+        let files = usize::try_from(bytes / self.bytes_per_wal_file()).unwrap_or(usize::MAX);
         self.commits.wal.set_files_max(files.min(self.settings.wal_files_max));
+    }
+
+    /// The space in the log directory that the write-ahead log and its reserve can give up. Bytes.
+    pub(in crate::shard) fn optional_wal_bytes(&self) -> u64 {
+        self.commits.wal.optional_files() as u64 * self.bytes_per_wal_file()
+    }
+
+    fn bytes_per_wal_file(&self) -> u64 {
+        let copies = if self.commits.has_wal_volume() { 1 } else { 2 };
+        copies * WAL_FILE_BYTES.get()
     }
 
     /// Creates another file if the log needs one.

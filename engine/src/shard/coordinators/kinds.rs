@@ -118,7 +118,9 @@ impl Runtimes {
         Some(match topic {
             CONSUMER_OFFSETS => self.groups.load(id, GroupCoordinator::new(settings.group.clone())),
             TRANSACTION_STATE => {
-                self.transactions.load(id, TransactionCoordinator::new(settings.transaction, id))
+                let budget = settings.producer_budget.clone();
+                self.transactions
+                    .load(id, TransactionCoordinator::new(settings.transaction, id, budget))
             }
             SHARE_GROUP_STATE => self
                 .shares

@@ -81,6 +81,8 @@ pub(in crate::shard) const IDLE_PARTITIONS: Timer = Timer {
     run: |shard, now, effects| {
         shard.housekeeping.idle.clear();
         shard.flush_idle(now, effects);
+        shard.measure_indexes();
+        shard.report_returnable_space(now.monotonic, effects);
         // Some memory stays in use for logs that get records from time to time, such as the metadata log.
         if shard.memory.bytes() < IDLE_FREE_BYTES {
             shard.pool.release_idle(IDLE_FREE_BYTES);
@@ -115,7 +117,7 @@ impl Shard {
         let expiration_ms = self.dynamic_settings.producer_expiration_ms;
         for state in self.partitions.values_mut() {
             if let PartitionState::Open(partition) = state {
-                partition.expire_producers(now.wall_ms, expiration_ms);
+                self.memory.track(partition, |it| it.expire_producers(now.wall_ms, expiration_ms));
             }
         }
     }

@@ -1,6 +1,8 @@
-//! Keeps the space that holds no records in proportion to the free space, so that records can fill the disk.
+//! Keeps the space that holds no records in proportion to the free space, so that records can fill the disk. Segments
+//! follow it too, so that retention can free a full disk.
 
-use millrace_base::limits::WAL_FILE_BYTES;
+use millrace_base::limits::{IDLE_MS, WAL_FILE_BYTES};
+use millrace_formats::types::Nanos;
 
 use crate::shard::commit::flush::flush_and_trim;
 use crate::shard::event::{Effect, Job};
@@ -34,16 +36,24 @@ impl Shard {
         self.limit_preallocation(share, effects);
     }
 
+    /// Reports the space that records will get although it is not free now. Idle partitions are about to free theirs.
+    pub(in crate::shard) fn report_returnable_space(&self, now: Nanos, effects: &mut Vec<Effect>) {
+        let written = self.open_partitions().filter(|it| now.ms_since(it.last_append) < IDLE_MS);
+        let preallocated =
+            written.filter(|it| !it.has_reserved_space()).map(|it| it.preallocated_bytes());
+        effects
+            .push(Effect::ReturnableSpace(preallocated.sum::<u64>() + self.optional_wal_bytes()));
+    }
+
     /// Divides this many bytes among the partitions that are being written, and truncates the files that are much further ahead.
     pub(super) fn limit_preallocation(&mut self, bytes: u64, effects: &mut Vec<Effect>) {
         let is_written = |state: &&PartitionState| matches!(state, PartitionState::Open(it) if it.preallocated_bytes() > 0 || it.memory_bytes() > 0);
         let each = bytes / self.partitions.values().filter(is_written).count().max(1) as u64;
         let may_write = !self.is_offline && !self.is_closing;
         for (id, state) in self.partitions.iter_mut() {
-            if let PartitionState::Open(partition) = state
-                && partition.limit_preallocation(each)
-                && may_write
-            {
+            let PartitionState::Open(partition) = state else { continue };
+            partition.limit_segments(each);
+            if partition.limit_preallocation(each) && may_write {
                 effects.push(flush_and_trim(*id, partition));
             }
         }

@@ -4,23 +4,33 @@
 use std::collections::BTreeSet;
 
 use millrace_base::limits::{MEMORY_RECLAIM_FLUSHES, MEMORY_RECLAIM_FLUSHES_MAX, TAIL_CACHE_BYTES};
+use millrace_coordinators::coordinator::budget::{Charge, StateBudget};
 use millrace_formats::types::{Nanos, TopicPartition};
 
 use crate::partition::Partition;
 use crate::shard::event::Effect;
 use crate::shard::{PartitionState, Shard};
 
-/// Accounts for the memory of the tails of all open partitions. Every change of a tail's size goes through it.
-#[derive(Debug, Default)]
-pub(in crate::shard) struct TailMemory {
+/// Accounts for the memory of the tails and the producers of all open partitions. Every change of their sizes goes through it.
+#[derive(Debug)]
+pub(in crate::shard) struct PartitionMemory {
     bytes: usize,
     /// Replaces the equal share of the shard.
     limit: Option<usize>,
     /// Partitions that may have records in memory which are also in their segments.
     cached: BTreeSet<TopicPartition>,
+    pub producers: Charge,
+    /// The indexes of open segments, as of the last look at them. Bytes.
+    pub(super) index_bytes: usize,
 }
 
-impl TailMemory {
+impl PartitionMemory {
+    pub fn new(producers: StateBudget) -> Self {
+        let producers = Charge::new(producers);
+        Self { bytes: 0, limit: None, cached: BTreeSet::new(), producers, index_bytes: 0 }
+    }
+
+    /// The memory of tails.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -28,25 +38,36 @@ impl TailMemory {
     /// A partition was opened.
     pub fn add<W>(&mut self, partition: &Partition<W>) {
         self.bytes += partition.memory_bytes();
+        self.index_bytes += partition.index_bytes();
         self.cached.insert(partition.id);
+        if !partition.producers.is_empty() {
+            self.producers.set(self.producers.bytes() + partition.producers.memory_bytes());
+            self.producers.mark_loaded();
+        }
     }
 
     /// A partition was closed.
     pub fn remove<W>(&mut self, partition: &Partition<W>) {
         self.bytes -= partition.memory_bytes();
+        self.index_bytes = self.index_bytes.saturating_sub(partition.index_bytes());
         self.cached.remove(&partition.id);
+        self.producers.set(self.producers.bytes() - partition.producers.memory_bytes());
     }
 
-    /// Runs an operation that may grow or shrink the tail of a partition.
+    /// Runs an operation that may grow or shrink the tail of a partition, or its producers.
     #[inline]
     pub fn track<W, T>(
         &mut self,
         partition: &mut Partition<W>,
         change: impl FnOnce(&mut Partition<W>) -> T,
     ) -> T {
-        let before = partition.memory_bytes();
+        let (before, producers) = (partition.memory_bytes(), partition.producers.memory_bytes());
         let result = change(partition);
         self.bytes = self.bytes + partition.memory_bytes() - before;
+        if partition.producers.memory_bytes() != producers {
+            self.producers
+                .set(self.producers.bytes() + partition.producers.memory_bytes() - producers);
+        }
         result
     }
 
@@ -57,9 +78,9 @@ impl TailMemory {
 }
 
 impl Shard {
-    /// The memory for recent records. While a log is cleaned, the offset map of the cleaner takes a part of it. Bytes.
+    /// The memory for recent records. The indexes of open segments take a part of it, and so does the offset map of the cleaner. Bytes.
     fn tail_bytes_max(&self) -> usize {
-        self.memory_limit().saturating_sub(self.cleaner_memory_bytes())
+        self.memory_limit().saturating_sub(self.cleaner_memory_bytes() + self.memory.index_bytes)
     }
 
     /// While tails use more than this, partitions give up cached records although they have readers. Bytes.
@@ -148,8 +169,8 @@ impl Shard {
 
     /// The limit with which the shard would give up no records. It changes in large steps. Bytes.
     pub(crate) fn wanted_memory(&self) -> usize {
-        let of_cleaner = self.memory_limit() - self.tail_bytes_max();
-        (3 * self.memory.bytes).next_power_of_two() + of_cleaner
+        let of_others = self.memory_limit() - self.tail_bytes_max();
+        (3 * self.memory.bytes).next_power_of_two() + of_others
     }
 
     /// Changes the limit. [`Self::end_iteration`] then releases memory, or resumes the appends that wait for it.

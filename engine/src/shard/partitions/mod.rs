@@ -10,6 +10,7 @@ pub mod reconcile;
 pub mod recovery;
 pub(super) mod removal;
 mod running_opens;
+pub(super) mod state_memory;
 pub(super) mod table;
 pub mod truncation;
 pub(super) mod unserved;

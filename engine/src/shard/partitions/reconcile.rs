@@ -322,6 +322,7 @@ impl Shard {
                 }
                 // Clients are about to return, so do not release the reserved space at once.
                 opened.last_append = now.monotonic;
+                self.limit_indexes();
                 self.memory.add(&opened);
                 self.commits.release_wal(id);
                 self.finish_move(id);

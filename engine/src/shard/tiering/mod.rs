@@ -73,8 +73,13 @@ impl<'a> TieredLogs<'a> {
             TieringResult::Read(reply, result) => reply.with(valid.and(result)),
             TieringResult::Measured(reply, result) => reply.with(valid.and(result)),
             TieringResult::RestoredProducers(reply, result) => {
-                reply.with(self.log(version).and_then(|log| {
-                    log.finish_producer_scan(result?);
+                reply.with(valid.and(result).and_then(|remote| {
+                    let Some(PartitionState::Open(log)) =
+                        self.shard.partitions.get_mut(&version.partition)
+                    else {
+                        return Err(TieredLogError::Changed);
+                    };
+                    self.shard.memory.track(log, |log| log.finish_producer_scan(remote));
                     Ok(!log.lacks_remote_producers())
                 }))
             }

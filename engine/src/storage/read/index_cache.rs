@@ -40,6 +40,10 @@ impl IndexCache {
         }
     }
 
+    pub fn bytes(&self) -> usize {
+        self.entries.borrow().weight()
+    }
+
     /// Evicts the indexes for which no memory can be borrowed.
     pub fn fit(&self) {
         let mut entries = self.entries.borrow_mut();

@@ -90,6 +90,18 @@ fn add(broker: NodeId, line: &str, report: &mut Report) {
             "the memory for groups is almost used up, and a full broker refuses new groups",
             "delete unused groups, or raise millrace.group.memory.bytes (docs/use/groups.md#memory)",
         ),
+        "producer-memory" => (
+            Severity::Warning,
+            BROKERS,
+            "the memory for producers is almost used up, and a full broker refuses new producers",
+            "reuse producers, lower producer.id.expiration.ms, or raise millrace.producer.memory.bytes (docs/operate/sizing.md#producers)",
+        ),
+        "partition-limit" => (
+            Severity::Warning,
+            BROKERS,
+            "brokers have almost as many partitions as their memory allows",
+            "delete unused topics, or add memory or brokers (docs/operate/sizing.md#partitions)",
+        ),
         "frequent-elections" => (
             Severity::Warning,
             QUORUM,

@@ -12,7 +12,11 @@ definitions! {
     "millrace.read.cache.bytes" Long "-1" [AtLeast(-1)] Medium supported
         "Memory for older records, for all shards together and in addition to `millrace.memory.bytes`. Up to a sixteenth has the last ones that were written, and the rest what consumers have read from disk. The kernel takes it back when it needs memory, as it does with the page cache. -1 uses three quarters of the memory of the machine or container, and 0 disables the cache.";
     "millrace.group.memory.bytes" Long null [AtLeast(1_048_576)] Medium supported
-        "Memory for the groups, committed offsets and share partitions that the broker coordinates, in addition to `millrace.memory.bytes`. Above it, new groups are refused, and existing ones may use half as much again. The default is twice `millrace.memory.bytes`, and at least 256 MiB. It is lowered to a quarter of the machine or container, but not below 64 MiB.";
+        "Memory for the groups, committed offsets and share partitions that the broker coordinates, in addition to `millrace.memory.bytes`. Above it, new groups are refused, and existing ones may use half as much again. The default is twice `millrace.memory.bytes`, and at least 256 MiB. It is lowered to a sixteenth of the machine or container.";
+    "millrace.producer.memory.bytes" Long null [AtLeast(1_048_576)] Medium supported
+        "Memory for what partitions remember of idempotent producers, and for transactional ids, in addition to `millrace.memory.bytes`. Above it, new producers are refused, and existing ones may use half as much again. The default is a sixteenth of the machine or container.";
+    "millrace.socket.memory.bytes" Long null [AtLeast(1_048_576)] Low supported
+        "The kernel's memory for the buffers of connections, which version 2 of cgroups charges to the container. Connections with large transfers share it, but each gets at least 64 KiB. The default is a sixteenth of the memory limit; without one, only the kernel limits them. It does not change buffers whose size is configured.";
     "millrace.partitions.max" Int null [AtLeast(100)] Medium supported
         "How many partitions can be assigned to the broker, as leader or follower. Further topics, partitions and reassignments are refused, except those of internal topics. The default is one for each 48 KiB of the machine or container. It is rounded down to a multiple of 100. Controllers of Apache Kafka ignore it.";
     "millrace.wal.bytes" Long "268435456" [AtLeast(16_777_216)] Medium supported

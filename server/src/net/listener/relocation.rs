@@ -10,12 +10,14 @@ use millrace_io::EnvStream;
 use super::{Acceptor, ConnectionPermit};
 use crate::api::{Peer, tell_shard};
 use crate::net::disconnect::CloseReason;
+use crate::net::socket_memory::BufferGrants;
 use crate::tls_stream::{TlsSession, TlsStream};
 
 /// What a connection has besides its stream.
 pub(super) struct Established {
     pub peer: Rc<Peer>,
     pub permit: ConnectionPermit,
+    pub buffers: BufferGrants,
     /// Bytes of requests that have not started.
     pub received: BytesMut,
 }
@@ -41,7 +43,7 @@ impl Acceptor {
         parts: io::Result<(EnvStream, Option<TlsSession>)>,
         state: Established,
     ) {
-        let Established { peer, permit, received } = state;
+        let Established { peer, permit, buffers, received } = state;
         let broker =
             self.node.broker().expect("only the Fetch handler of a broker moves connections");
         let env = broker.client.env();
@@ -56,7 +58,7 @@ impl Acceptor {
             let stream = env.attach(socket);
             let acceptor = broker.acceptor.get().and_then(Weak::upgrade);
             let Some(Ok(acceptor)) = acceptor.map(Rc::downcast::<Self>) else { return };
-            let state = Established { peer: Rc::new(identity.into()), permit, received };
+            let state = Established { peer: Rc::new(identity.into()), permit, buffers, received };
             broker.metrics.connection_arrived(&state.peer.listener);
             match tls {
                 None => env.spawn(async move { acceptor.run_plain(stream, state).await }),

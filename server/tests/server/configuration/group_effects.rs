@@ -41,6 +41,17 @@ pub const GROUPS: &[(&[&str], &[Test])] = &[
         &[(SHARE, "abandoned_groups_are_limited_and_do_not_stop_others")],
     ),
     (
+        &["millrace.producer.memory.bytes"],
+        &[(
+            "server/tests/server/producer_limit.rs",
+            "new_producers_wait_for_memory_while_known_ones_continue",
+        )],
+    ),
+    (
+        &["millrace.socket.memory.bytes"],
+        &[("server/tests/server/socket_limit.rs", "stalled_readers_share_the_memory_for_sockets")],
+    ),
+    (
         &["millrace.partitions.max"],
         &[(
             "server/tests/server/partition_limit.rs",

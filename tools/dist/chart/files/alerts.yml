@@ -224,6 +224,14 @@ groups:
           summary: "The groups of {{ $labels.instance }} use {{ $value | humanizePercentage }} of their memory"
           description: At 100%, the broker refuses new groups. Delete unused groups, or raise millrace.group.memory.bytes.
 
+      - alert: MillraceProducerMemoryAlmostFull
+        expr: millrace_memory_bytes{use="producers"} / ignoring(use) millrace_producer_memory_limit_bytes > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The producers of {{ $labels.instance }} use {{ $value | humanizePercentage }} of their memory"
+          description: At 100%, the broker refuses new producers. Lower producer.id.expiration.ms, or raise millrace.producer.memory.bytes.
+
       - alert: MillraceMirrorFailed
         expr: millrace_mirror_failed_partitions > 0
         for: 1m

@@ -1,6 +1,7 @@
 //! `millrace-tools health` (docs/reference/health-commands.md).
 
 mod certificates;
+mod memory;
 mod restart;
 
 use std::process::ExitCode;
@@ -45,6 +46,9 @@ pub(super) struct HealthArgs {
     /// With --restart: accept downtime of partitions and quorums that cannot spare any replica, if all their replicas are in sync.
     #[arg(long, requires = "restart")]
     allow_single_replicas: bool,
+    /// Only show what each broker uses its memory for.
+    #[arg(long, conflicts_with_all = ["restart", "max_lag", "max_lag_time", "max_transaction_timeout", "skip"])]
+    memory: bool,
     /// Report groups that have more unread records.
     #[arg(long, value_name = "RECORDS", default_value_t = Limits::DEFAULT.records, conflicts_with = "restart")]
     max_lag: u64,
@@ -65,6 +69,9 @@ impl HealthArgs {
         if let Some(id) = self.restart {
             let restart = restart::Restart { id, accepts_downtime: self.allow_single_replicas };
             return restart.run(admin, Duration::from_secs(self.wait.unwrap_or(0).into()), out);
+        }
+        if self.memory {
+            return memory::run(admin, out);
         }
         let mut report = Report::default();
         let mut checks = if admin.locator.asks_controllers() {

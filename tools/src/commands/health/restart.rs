@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use millrace_admin::admin::Admin;
 use millrace_admin::broker_dirs;
-use millrace_admin::configs::config_value;
+use millrace_admin::configs::{self, ConfigKind, config_value};
 use millrace_admin::findings::{Report, Severity, Subject};
 use millrace_admin::health::logins::{self, Purpose};
 use millrace_admin::health::partitions::{self, MIN_IN_SYNC};
 use millrace_admin::health::{BROKERS, PARTITIONS, QUORUM, voters};
 use millrace_admin::quorum::{Fetches, Quorum, Replica};
 use millrace_admin::survey::{Survey, node_config};
+use millrace_client::blocking_client::BlockingClient;
 use millrace_client::clock::{now, sleep};
 use millrace_client::request_error::RequestError;
 use millrace_formats::types::NodeId;
@@ -41,6 +42,23 @@ struct Replicas {
     required: usize,
     /// Those that are in sync, without the node to restart.
     remaining: usize,
+}
+
+fn missing_protection(
+    id: NodeId,
+    client: &mut BlockingClient,
+) -> Result<Option<String>, RequestError> {
+    const KEY: &str = "millrace.missing.protection";
+    let found =
+        configs::describe(client, ConfigKind::Broker, &[id.to_string()], Some(&[KEY]), false)?;
+    Ok(found.first().and_then(|(_, entries)| config_value(entries, KEY)).map(str::to_owned))
+}
+
+fn report_missing_protection(refusal: Option<String>, report: &mut Report) {
+    if let Some(refusal) = refusal {
+        let message = "a controller lacks a protection that brokers require, and is about to exit";
+        report.add(Severity::Error, QUORUM, message).item(refusal);
+    }
 }
 
 impl Restart {
@@ -86,6 +104,9 @@ impl Restart {
     ) -> Result<(), CommandError> {
         let id = self.id;
         let is_broker = survey.metadata.node(id).is_some() || survey.fenced.contains(&id);
+        for refusal in survey.ask_each(missing_protection).into_values().flatten() {
+            report_missing_protection(refusal, report);
+        }
         if is_broker {
             logins::check(survey, None, Purpose::Restart(id), report);
             self.check_partitions(survey, report);
@@ -129,6 +150,14 @@ impl Restart {
             Err(RequestError::Connect { .. }) if !self.is_voter_in_sync(&quorum) => {}
             Err(error) => report.fail(QUORUM, error),
             Ok(false) => {}
+        }
+        for (other, address) in quorum.cluster.addresses.iter().filter(|(other, _)| **other != id) {
+            let ask = |client: &mut _| missing_protection(*other, client);
+            // A voter that does not answer is not in sync.
+            report_missing_protection(
+                admin.cluster.with_broker(address, ask).ok().flatten(),
+                report,
+            );
         }
         logins::check_controllers(&admin.cluster, &quorum, Purpose::Restart(id), report);
         self.check_quorum(quorum, &mut || admin.locator.find_leader(&mut admin.cluster), report);

@@ -11,6 +11,7 @@ use millrace_metadata::features::TRANSACTION_VERSION;
 use millrace_metadata::image_builder::ImageBuilder;
 use millrace_metadata::record as metadata;
 
+use crate::coordinator::budget::ProducerBudget;
 use crate::coordinator::{
     CoordinatorError, CoordinatorRuntime, Markers, NamedPartition, Operation, ProducerIdAndEpoch,
     SendError, SendId, Token, to_batch,
@@ -57,6 +58,7 @@ pub struct Host {
     pub clock: Clock,
     pub level: i16,
     pub config: TransactionConfig,
+    pub budget: ProducerBudget,
     pub leader_epoch: LeaderEpoch,
     /// The log, of which the last `uncommitted` batches may still be lost.
     pub log: Vec<Bytes>,
@@ -140,7 +142,8 @@ impl Host {
         self.sends.clear();
         self.own_appends = 0;
         self.leader_epoch += 1;
-        self.runtime.load(HOME, TransactionCoordinator::new(self.config, HOME));
+        self.runtime
+            .load(HOME, TransactionCoordinator::new(self.config, HOME, self.budget.clone()));
         self.runtime.replay(HOME, &self.log.concat());
         let image = self.image();
         self.update(|runtime, clock, operations| {

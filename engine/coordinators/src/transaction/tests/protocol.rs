@@ -4,6 +4,7 @@ use millrace_base::limits::{MARKER_LATE_MS, MARKER_RETRY_MS_MIN};
 use millrace_metadata::delta::MetadataDelta;
 
 use super::harness::{HOME, Host, ID, TIMEOUT_MS, add, end, init, partitions, producer};
+use crate::coordinator::budget::ProducerBudget;
 use crate::coordinator::{Coordinator, ProducerIdAndEpoch};
 use crate::transaction::TransactionError::{
     ConcurrentTransactions, Full, InvalidProducerIdMapping, InvalidState, InvalidTimeout,
@@ -287,7 +288,7 @@ fn bad_calls_are_refused_and_change_nothing() {
 #[test]
 fn new_ids_are_refused_until_expiry_frees_memory() {
     let mut host = Host::at_epoch(2, 0);
-    host.config.memory_bytes_max = 1 << 20;
+    host.budget = ProducerBudget::new(1 << 20);
     host.reload();
     let new =
         |n: usize| InitProducer { transactional_id: format!("{n:3000}").into(), ..init(None) };
@@ -308,7 +309,7 @@ fn known_ids_run_transactions_however_many_ids_the_log_has() {
     let long =
         |text: &str| InitProducer { transactional_id: text.repeat(9_000).into(), ..init(None) };
     host.call(long("a")).unwrap();
-    host.config.memory_bytes_max = 1_000;
+    host.budget = ProducerBudget::new(4_000);
     host.reload();
     assert_eq!(host.call(long("b")), Err(Full));
     assert_eq!(host.call(add(FIRST, &Vec::from_iter(0..100))), Ok(()));

@@ -1,0 +1,66 @@
+//! The broker's memory by its use, for the metrics and for `health`.
+
+use std::rc::Rc;
+
+use millrace_engine::shard::call::GetStats;
+use millrace_engine::shard::stats::{MemoryStats, ShardStats};
+
+use super::{Broker, on_shard};
+use crate::memory_budget::MemoryBudget;
+
+/// What an idle connection without TLS takes in the process. Bytes.
+const CONNECTION_BYTES: usize = 6 * 1024;
+
+/// What one shard knows. Bytes.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct ShardMemory {
+    engine: MemoryStats,
+    read_cache: usize,
+    /// Of all shards.
+    requests: usize,
+    connections: usize,
+}
+
+impl ShardMemory {
+    /// `stats` are those of the broker's shard.
+    pub(crate) fn of(broker: &Broker, stats: &ShardStats) -> Self {
+        let frames = &broker.frame_budgets;
+        let budgets = [&broker.request_memory, &frames.growing, &frames.arrived, &frames.oversize];
+        let open: u64 = broker.metrics.sockets.counts().listeners.values().map(|it| it.open).sum();
+        Self {
+            engine: stats.memory,
+            read_cache: stats.read_cache_bytes,
+            requests: budgets.into_iter().map(MemoryBudget::used).sum(),
+            connections: open as usize * CONNECTION_BYTES,
+        }
+    }
+}
+
+/// Adds up the shards. The read cache comes last, and is the only use that the kernel can take back.
+pub(crate) fn by_use(shards: &[ShardMemory]) -> [(&'static str, usize); 9] {
+    let sum = |get: fn(&ShardMemory) -> usize| shards.iter().map(get).sum();
+    let shared = |get: fn(&ShardMemory) -> usize| shards.iter().map(get).max().unwrap_or(0);
+    [
+        ("requests", shared(|it| it.requests)),
+        ("records", sum(|it| it.engine.records)),
+        ("spare", sum(|it| it.engine.spare)),
+        ("indexes", sum(|it| it.engine.indexes)),
+        ("partitions", sum(|it| it.engine.partitions)),
+        ("producers", shared(|it| it.engine.producers)),
+        ("groups", shared(|it| it.engine.groups)),
+        ("connections", sum(|it| it.connections)),
+        ("read_cache", sum(|it| it.read_cache)),
+    ]
+}
+
+/// A line `use=bytes` for each use, which DescribeConfigs calls `millrace.memory.use`.
+pub(super) async fn describe(broker: &Rc<Broker>) -> String {
+    let measure = |it: Rc<Broker>| async move {
+        ShardMemory::of(&it, &*it.client.call(it.client.shard(), GetStats).await)
+    };
+    let mut shards = Vec::new();
+    for shard in 0..broker.client.shards() {
+        shards.push(on_shard(broker, shard, measure).await);
+    }
+    by_use(&shards).map(|(name, bytes)| format!("{name}={bytes}")).join("\n")
+}

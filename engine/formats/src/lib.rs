@@ -13,6 +13,8 @@ pub mod coordinator_record;
 pub mod deprecated;
 #[cfg_attr(doc, doc(hidden))]
 pub mod partitioner;
+#[cfg_attr(doc, doc(hidden))]
+pub mod persistent_map;
 pub mod proc_file;
 pub mod record;
 #[cfg_attr(doc, doc(hidden))]

@@ -1,6 +1,5 @@
 //! SCRAM credentials, as the metadata log stores them and SASL verifies them.
 
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -8,6 +7,7 @@ use bytes::Bytes;
 
 use crate::codec::Str;
 use crate::message;
+use crate::persistent_map::PersistentMap;
 
 /// The numbers of iterations that Kafka accepts in a SCRAM credential.
 pub const SCRAM_ITERATIONS: RangeInclusive<i32> = 4096..=16_384;
@@ -16,7 +16,7 @@ pub const SCRAM_ITERATIONS: RangeInclusive<i32> = 4096..=16_384;
 pub type ScramKey = (i8, String);
 
 /// The credentials of all users.
-pub type ScramCredentials = BTreeMap<ScramKey, Arc<UserScramCredential>>;
+pub type ScramCredentials = PersistentMap<ScramKey, Arc<UserScramCredential>>;
 
 message! {
     /// Sets the SCRAM credential of a user.

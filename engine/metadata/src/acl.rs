@@ -33,6 +33,13 @@ pub const CLUSTER_NAME: &str = "kafka-cluster";
 /// Every resource, user or host.
 pub const WILDCARD: &str = "*";
 
+/// Everything but the id. Entries are equal if this is.
+#[must_use]
+pub fn content(entry: &AccessControlEntry) -> ([i8; 4], [&str; 3]) {
+    let codes = [entry.resource_type, entry.pattern_type, entry.operation, entry.permission_type];
+    (codes, [&entry.resource_name, &entry.principal, &entry.host].map(|text| text.as_str()))
+}
+
 /// Selects access control entries. `None` and [`ANY`] match everything.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the fields are those of an entry")]

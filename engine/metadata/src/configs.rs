@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::persistent_map::PersistentMap;
+use millrace_formats::persistent_map::PersistentMap;
 
 /// The type of a configured resource, with the numbers of Kafka's protocol and records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

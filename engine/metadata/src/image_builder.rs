@@ -323,23 +323,16 @@ impl ImageBuilder {
     fn change_access(&mut self, record: MetadataRecord) -> Result<(), ApplyError> {
         let access = Arc::make_mut(&mut self.image.access);
         match record {
-            MetadataRecord::AccessControlEntry(entry) => {
-                access.acls.insert(entry.id, Arc::new(entry));
-            }
+            MetadataRecord::AccessControlEntry(entry) => access.acls.insert(entry),
             MetadataRecord::RemoveAccessControlEntry(record) => {
-                let removed = access.acls.remove(&record.id);
-                removed.ok_or(ApplyError::UnknownAcl(record.id))?;
+                access.acls.remove(record.id).ok_or(ApplyError::UnknownAcl(record.id))?;
             }
             MetadataRecord::UserScramCredential(record) => access.set_credential(record),
             MetadataRecord::RemoveUserScramCredential(record) => {
                 access.remove_credential(record.mechanism, record.name.as_str());
             }
-            MetadataRecord::DelegationToken(record) => {
-                access.tokens.insert(record.token_id.to_string(), Arc::new(record));
-            }
-            MetadataRecord::RemoveDelegationToken(record) => {
-                access.tokens.remove(record.token_id.as_str());
-            }
+            MetadataRecord::DelegationToken(record) => access.set_token(record),
+            MetadataRecord::RemoveDelegationToken(record) => access.remove_token(&record.token_id),
             _ => {}
         }
         Ok(())

@@ -12,6 +12,7 @@
 
 pub mod access;
 pub mod acl;
+pub mod acl_table;
 pub mod batches;
 pub mod bootstrap;
 pub mod broker_config;
@@ -31,7 +32,6 @@ pub mod log_summary;
 pub mod mirrors;
 pub mod observer;
 pub mod owners;
-pub mod persistent_map;
 pub mod placement;
 pub mod preferred_dirs;
 pub mod publisher;

@@ -3,13 +3,12 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
+use millrace_formats::persistent_map::PersistentMap;
 use millrace_formats::types::NodeId;
-
-use super::persistent_map::PersistentMap;
 
 /// The number of replicas in each place, in total (`None`) and by preferred leader. A clone is cheap.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub(super) struct Loads<P>(PersistentMap<(P, Option<NodeId>), usize>);
+pub(super) struct Loads<P: Ord>(PersistentMap<(P, Option<NodeId>), usize>);
 
 impl<P: Copy + Ord + Default> Loads<P> {
     /// The number of replicas in a place.

@@ -1,8 +1,7 @@
 //! The table of the shards that own this broker's replicas.
 
+use millrace_formats::persistent_map::PersistentMap;
 use millrace_formats::types::{NodeId, ShardId, TopicId, TopicPartition};
-
-use super::persistent_map::PersistentMap;
 
 /// The shard of each replica in an available log directory. A clone is cheap.
 #[derive(Debug, Clone, PartialEq, Default)]

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use millrace_formats::codec::Str;
+use millrace_formats::persistent_map::PersistentMap;
 use millrace_formats::types::{LeaderEpoch, NodeId, TopicId, TopicPartition, Uuid};
 
 use super::loads::Loads;
-use super::persistent_map::PersistentMap;
 use super::record;
 
 /// The leader id of a partition that has no leader.
@@ -283,7 +283,7 @@ impl Topics {
         let is_changed = |topic: &&Arc<TopicImage>| {
             older.by_id(topic.id).is_none_or(|old| !Arc::ptr_eq(old, topic))
         };
-        self.by_id.unshared_values(&older.by_id).into_iter().filter(is_changed)
+        self.by_id.unshared(&older.by_id).map(|(_, topic)| topic).filter(is_changed)
     }
 
     /// The number of topics.

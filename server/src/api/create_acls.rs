@@ -2,9 +2,7 @@
 //!
 //! Adds access control entries. The response is sent when they are durable in the metadata log and enforced by every shard.
 
-use std::collections::BTreeSet;
-
-use millrace_metadata::controller::acls::{CreateAcls, content};
+use millrace_metadata::controller::acls::CreateAcls;
 use millrace_metadata::record::AccessControlEntry;
 use millrace_metadata::{MetadataImage, acl};
 
@@ -84,12 +82,7 @@ impl Forwarded for CreateAclsRequest {
 
     fn is_applied(&self, response: &CreateAclsResponse, image: &MetadataImage) -> bool {
         let results = self.creations.iter().zip(&response.results);
-        let created = results.filter(|(_, result)| result.error_code == 0);
-        let created: Vec<_> = created.map(|(creation, _)| entry(creation)).collect();
-        let mut missing: BTreeSet<_> = created.iter().map(content).collect();
-        for entry in image.access.acls.values() {
-            missing.remove(&content(entry));
-        }
-        missing.is_empty()
+        let mut created = results.filter(|(_, result)| result.error_code == 0);
+        created.all(|(creation, _)| image.access.acls.has_equal(&entry(creation)))
     }
 }

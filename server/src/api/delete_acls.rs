@@ -76,6 +76,6 @@ impl Forwarded for DeleteAclsRequest {
         let mut results = self.filters.iter().zip(&response.filter_results);
         let effective = results.find(|(_, result)| !result.matching_acls.is_empty());
         let filter = effective.map(|(request, _)| filter(request));
-        filter.is_none_or(|filter| !image.access.acls.values().any(|entry| filter.matches(entry)))
+        filter.is_none_or(|filter| image.access.acls.matching(&filter).is_empty())
     }
 }

@@ -43,7 +43,7 @@ fn describe(
         return Err(ApiError::with_message(ErrorCode::SecurityDisabled, message));
     }
     let mut by_pattern = BTreeMap::<_, Vec<_>>::new();
-    for entry in node.image().access.acls.values().filter(|entry| filter.matches(entry)) {
+    for entry in node.image().access.acls.matching(filter) {
         let pattern = (entry.resource_type, entry.resource_name.clone(), entry.pattern_type);
         by_pattern.entry(pattern).or_default().push(DescribeAclsResponseAcl {
             principal: entry.principal.clone(),

@@ -113,7 +113,9 @@ impl<'a> ConnectionRates<'a> {
             return None;
         }
         let quotas = Arc::clone(&self.node.image().quotas);
-        if !Arc::ptr_eq(&self.source, &quotas) {
+        if Arc::ptr_eq(&self.source, &quotas) || !quotas.differs_in(IP, &self.source) {
+            self.source = quotas;
+        } else {
             let source = Arc::clone(&quotas);
             match self.node.client.env().run_blocking(move || resolve(&source)).await {
                 Ok(addresses) => (self.source, self.addresses) = (quotas, addresses),
@@ -128,7 +130,7 @@ impl<'a> ConnectionRates<'a> {
 /// Can block for seconds, because Kafka's controllers also accept host names.
 fn resolve(quotas: &Quotas) -> AddressQuotas {
     let mut addresses = AddressQuotas::new();
-    for (entity, values) in &quotas.entities {
+    for (entity, values) in quotas.entities.iter() {
         match (entity.get(IP), values.get(KIND.name())) {
             (Some(Some(host)), Some(value)) => {
                 addresses.extend(resolve_host(host).into_iter().map(|ip| (Some(ip), *value)));

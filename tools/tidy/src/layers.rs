@@ -9,7 +9,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "engine/formats/src/lib.rs",
         &[
-            "deprecated partitioner proc_file splitmix text types",
+            "deprecated partitioner persistent_map proc_file splitmix text types",
             "codec coordinator_record record user_file",
             "config_providers scram",
         ],

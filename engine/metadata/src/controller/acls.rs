@@ -9,7 +9,7 @@ use millrace_formats::types::Uuid;
 use super::error::ControllerError;
 use super::write_batch::WriteBatch;
 use super::{CALL_RECORDS_MAX, Random, STRING_BYTES_MAX};
-use crate::acl::{self, AclFilter, Hosts};
+use crate::acl::{self, AclFilter, Hosts, content};
 use crate::record::{AccessControlEntry, RemoveAccessControlEntry};
 
 /// The `metadata.version` that allows ranges of addresses: 4.4-IV1.
@@ -32,13 +32,6 @@ pub struct DeleteAcls(pub Vec<AclFilter>);
 /// The entries that a filter has matched.
 pub type DeletedAcls = Result<Vec<Arc<AccessControlEntry>>, ControllerError>;
 
-/// Everything but the id. Entries are equal if this is.
-#[must_use]
-pub fn content(entry: &AccessControlEntry) -> ([i8; 4], [&str; 3]) {
-    let codes = [entry.resource_type, entry.pattern_type, entry.operation, entry.permission_type];
-    (codes, [&entry.resource_name, &entry.principal, &entry.host].map(|text| text.as_str()))
-}
-
 pub(super) fn create(
     batch: &mut WriteBatch,
     CreateAcls(entries): &CreateAcls,
@@ -49,10 +42,7 @@ pub(super) fn create(
     let valid =
         || entries.iter().zip(&results).filter_map(|(e, result)| result.is_ok().then_some(e));
     let existing = &batch.image().access.acls;
-    let mut missing: BTreeSet<_> = valid().map(content).collect();
-    for entry in existing.values() {
-        missing.remove(&content(entry));
-    }
+    let mut seen = BTreeSet::new();
     let mut ids = BTreeSet::new();
     let mut new_id = || loop {
         let id = Uuid::from_random(random());
@@ -60,7 +50,7 @@ pub(super) fn create(
             return id;
         }
     };
-    let new = valid().filter(|entry| missing.remove(&content(entry)));
+    let new = valid().filter(|entry| !existing.has_equal(entry) && seen.insert(content(entry)));
     let records = new.map(|entry| AccessControlEntry { id: new_id(), ..entry.clone() }.into());
     let records = records.collect();
     let written = batch.push(records);
@@ -112,11 +102,10 @@ fn delete_all(
     filters: &[AclFilter],
 ) -> Result<Vec<DeletedAcls>, ControllerError> {
     let (mut results, mut ids, mut matches) = (Vec::new(), BTreeSet::new(), 0);
+    let acls = &batch.image().access.acls;
     for filter in filters {
-        let result = validate_filter(filter).map(|()| {
-            let entries = batch.image().access.acls.values();
-            entries.filter(|entry| filter.matches(entry)).cloned().collect::<Vec<_>>()
-        });
+        let result = validate_filter(filter)
+            .map(|()| Vec::from_iter(acls.matching(filter).into_iter().cloned()));
         ids.extend(result.iter().flatten().map(|entry| entry.id));
         matches += result.as_ref().map_or(0, Vec::len);
         if ids.len().max(filters.len()) > CALL_RECORDS_MAX || matches > MATCHES_MAX {

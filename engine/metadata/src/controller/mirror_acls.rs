@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 
 use millrace_formats::types::Uuid;
 
-use super::acls::content;
 use super::mirror_change::ChangeMirror;
 use super::topic_name;
+use crate::acl::content;
 use crate::mirrors::{Mirror, MirroredTopic, REVOKED_PREFIX, hash};
 use crate::record::AccessControlEntry;
 use crate::{MetadataImage, acl};

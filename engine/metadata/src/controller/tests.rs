@@ -4,6 +4,7 @@ mod calls;
 mod cluster;
 mod configs;
 mod features;
+mod growth;
 mod long_names;
 mod mirrors;
 mod model;

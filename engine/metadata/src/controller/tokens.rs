@@ -56,12 +56,12 @@ pub(super) fn create(
         let message = format!("The principals of a token exceed {PRINCIPAL_BYTES_MAX} bytes.");
         return Err(ControllerError::InvalidRequest(message));
     }
-    let tokens = &batch.image().access.tokens;
-    let mut owned = tokens.values().filter(|token| token.owner == *call.owner);
+    let access = &batch.image().access;
+    let owned = || access.tokens_of(&call.owner).filter(|token| token.owner == *call.owner);
     let mut records = Vec::new();
-    if owned.clone().count() >= TOKENS_PER_OWNER_MAX {
+    if owned().count() >= TOKENS_PER_OWNER_MAX {
         let message = || format!("The owner already has {TOKENS_PER_OWNER_MAX} tokens.");
-        let expired = owned.find(|token| token.is_expired(now_ms));
+        let expired = owned().find(|token| token.is_expired(now_ms));
         let expired = expired.ok_or_else(|| ControllerError::PolicyViolation(message()))?;
         records.push(removal(expired).into());
     }
@@ -75,7 +75,10 @@ pub(super) fn create(
         issue_timestamp: now_ms,
         max_timestamp,
         expiration_timestamp: now_ms.saturating_add(call.period_ms).min(max_timestamp),
-        token_id: ids.find(|id| !tokens.contains_key(id)).expect("the ids do not end").into(),
+        token_id: ids
+            .find(|id| !access.tokens.contains_key(id))
+            .expect("the ids do not end")
+            .into(),
     };
     records.push(token.clone().into());
     batch.push(records).map(|()| Box::new(token))
@@ -116,8 +119,7 @@ pub(super) fn remove_expired(batch: &mut WriteBatch, now_ms: TimestampMs) -> usi
 /// Removes the tokens that a user owns or has requested for others. The limits of a batch do not apply, or a user could prevent that.
 pub(super) fn remove_of_user(batch: &mut WriteBatch, user: &str) {
     let principal = format!("User:{user}");
-    let tokens = batch.image().access.tokens.values();
-    let held = tokens.filter(|token| token.owner == *principal || token.requester == *principal);
+    let held = batch.image().access.tokens_of(&principal);
     batch.push_unbounded(held.map(|it| removal(it).into()).collect());
 }
 

@@ -130,12 +130,8 @@ impl AclIndex {
         }
         let old = std::mem::replace(&mut self.source, Arc::clone(access));
         for (from, other, exists) in [(&old, access, false), (access, &old, true)] {
-            let mut others = other.acls.iter().peekable();
-            for (id, entry) in &from.acls {
-                while others.next_if(|(other, _)| *other < id).is_some() {}
-                if !others.peek().is_some_and(|(_, other)| Arc::ptr_eq(other, entry)) {
-                    self.set(entry, exists);
-                }
+            for (_, entry) in from.acls.difference(&other.acls) {
+                self.set(entry, exists);
             }
         }
     }

@@ -34,8 +34,7 @@ const NANOS_PER_SECOND_AND_PERCENT: f64 = 1e7;
 #[derive(Debug)]
 pub(super) struct ClientQuotas {
     windows: QuotaWindows,
-    /// The index, and the metadata that it comes from.
-    index: RefCell<(Arc<Quotas>, QuotaIndex)>,
+    index: RefCell<QuotaIndex>,
 }
 
 impl ClientQuotas {
@@ -50,13 +49,11 @@ impl ClientQuotas {
         kind: QuotaKind,
     ) -> Option<(Owner<'a>, f64)> {
         let mut index = self.index.borrow_mut();
-        if !Arc::ptr_eq(&index.0, quotas) {
-            *index = (Arc::clone(quotas), QuotaIndex::new(quotas));
-        }
+        index.update(quotas);
         let user = context.peer.principal().name.as_str();
         match context.peer.name_forms.get() {
-            Some(forms) => index.1.find_for_forms(kind, forms, context.client_id()),
-            None => index.1.find(kind, user, context.client_id()),
+            Some(forms) => index.find_for_forms(kind, forms, context.client_id()),
+            None => index.find(kind, user, context.client_id()),
         }
     }
 }

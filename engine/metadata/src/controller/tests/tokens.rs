@@ -29,10 +29,9 @@ fn owner_cannot_fill_the_metadata() {
     let model = *host.call(token_for("User:a", 1)).unwrap();
     host.call(token_for("User:a", -1)).unwrap();
     let mut controller = host.controller;
-    let tokens = &mut Arc::make_mut(&mut Arc::make_mut(&mut controller.image).access).tokens;
+    let access = Arc::make_mut(&mut Arc::make_mut(&mut controller.image).access);
     for id in (2..TOKENS_PER_OWNER_MAX).map(|number| number.to_string()) {
-        tokens
-            .insert(id.clone(), Arc::new(DelegationToken { token_id: id.into(), ..model.clone() }));
+        access.set_token(DelegationToken { token_id: id.into(), ..model.clone() });
     }
     let mut ids = (1..).map(|number: u128| number << 100);
     let mut records = |owner| {

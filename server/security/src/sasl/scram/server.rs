@@ -45,7 +45,7 @@ impl ScramVerifier {
         let mechanism = self.hash as i8;
         let seed = format!("{mechanism}{user}");
         let seed = ScramHash::Sha512.hmac(self.cluster_id.as_bytes(), seed.as_bytes());
-        let model = credentials.range((mechanism, String::new())..).next();
+        let model = credentials.iter_from(&(mechanism, String::new())).next();
         let model = model.map(|(_, model)| model).filter(|model| model.mechanism == mechanism);
         let salt = match model {
             Some(model) if !model.salt.iter().all(u8::is_ascii_alphanumeric) => {

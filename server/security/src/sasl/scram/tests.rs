@@ -32,7 +32,9 @@ fn credentials() -> ScramCredentials {
     let salt = BASE64_STANDARD.decode("W22ZaJ0SNY7soEsUEjb6gQ==").unwrap();
     let credential =
         HASH.credential("user", &salt, 4096, &HASH.salted_password("pencil", &salt, 4096));
-    [((1, "user".to_owned()), Arc::new(credential))].into()
+    let mut all = ScramCredentials::default();
+    all.insert((1, "user".to_owned()), Arc::new(credential));
+    all
 }
 
 /// The answer to the last message.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use millrace_metadata::access::{QuotaEntity, Quotas};
-use millrace_metadata::controller::acls::content;
+use millrace_metadata::acl::content;
 use millrace_metadata::controller::mirror_acls::covered;
 use millrace_metadata::mirrors::Mirror;
 use millrace_metadata::record::AccessControlEntry;
@@ -184,7 +184,7 @@ fn describe(entry: &AccessControlEntry) -> String {
 /// This cluster may have further entities.
 fn compare_quotas(ours: &Quotas, theirs: &Quotas) -> Vec<Difference> {
     let mut found = Vec::new();
-    for (entity, limits) in &theirs.entities {
+    for (entity, limits) in theirs.entities.iter() {
         let own = ours.entities.get(entity).cloned().unwrap_or_default();
         for name in BTreeSet::from_iter(limits.keys().chain(own.keys())) {
             let [there, here] =

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use millrace_metadata::acl::content;
 use millrace_metadata::configs::ResourceKind;
-use millrace_metadata::controller::acls::content;
 use millrace_metadata::{MetadataImage, acl};
 use millrace_protocol::messages::alter_client_quotas::{
     AlterClientQuotasRequestEntry, AlterClientQuotasRequestOp,

@@ -1,5 +1,5 @@
 //! An ordered map that is cheap to clone and cheap to change after a clone, for the large tables of
-//! an image.
+//! a metadata image. It is in this crate because SASL reads one of them, the SCRAM credentials.
 //!
 //! It is a B+ tree whose nodes are shared by reference count. A clone copies one pointer, and a
 //! change copies only the nodes between the root and one leaf, so the cost of both hardly depends
@@ -55,14 +55,19 @@ impl<K, V> PersistentMap<K, V> {
     }
 
     /// All entries by ascending key.
-    pub fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&K, &V)> + Clone {
         let mut iter = Iter::default();
         iter.enter(&self.root);
         iter
     }
 
+    /// All keys in ascending order.
+    pub fn keys(&self) -> impl Iterator<Item = &K> {
+        self.iter().map(|(key, _)| key)
+    }
+
     /// All values by ascending key.
-    pub fn values(&self) -> impl Iterator<Item = &V> {
+    pub fn values(&self) -> impl Iterator<Item = &V> + Clone {
         self.iter().map(|(_, value)| value)
     }
 }
@@ -84,6 +89,15 @@ impl<K: Ord, V> PersistentMap<K, V> {
                 Node::Branch(children) => node = &children.get(child_index(children, key))?.1,
             }
         }
+    }
+
+    /// Whether there is a value for `key`.
+    #[must_use]
+    pub fn contains_key<Q: Ord + ?Sized>(&self, key: &Q) -> bool
+    where
+        K: Borrow<Q>,
+    {
+        self.get(key).is_some()
     }
 
     /// The entries whose keys are not less than `key`, by ascending key.
@@ -113,18 +127,29 @@ impl<K: Ord, V> PersistentMap<K, V> {
         iter
     }
 
-    /// The values in the leaves that this map does not share with `other`, in any order. They include all that differ.
-    #[must_use]
-    pub fn unshared_values(&self, other: &Self) -> Vec<&V> {
-        let (mut values, mut pending) = (Vec::new(), vec![&self.root]);
-        while let Some(node) = pending.pop() {
-            match &**node {
-                _ if other.has_node(node) => {}
-                Node::Leaf(entries) => values.extend(entries.iter().map(|(_, value)| value)),
-                Node::Branch(children) => pending.extend(children.iter().map(|(_, child)| child)),
+    /// The entries in the leaves that this map does not share with `other`, in any order. They include all that differ.
+    pub fn unshared<'a>(&'a self, other: &Self) -> impl Iterator<Item = (&'a K, &'a V)> {
+        let mut pending = vec![&self.root];
+        let leaves = std::iter::from_fn(move || {
+            loop {
+                let node = pending.pop()?;
+                match &**node {
+                    _ if other.has_node(node) => {}
+                    Node::Leaf(entries) => return Some(entries),
+                    Node::Branch(children) => pending.extend(children.iter().map(|it| &it.1)),
+                }
             }
-        }
-        values
+        });
+        leaves.flatten().map(|(key, value)| (key, value))
+    }
+
+    /// The entries that `other` lacks or has with another value, in any order. If one map is a changed clone of the other, the work
+    /// depends on the changes only.
+    pub fn difference<'a>(&'a self, other: &Self) -> impl Iterator<Item = (&'a K, &'a V)>
+    where
+        V: PartialEq,
+    {
+        self.unshared(other).filter(|(key, value)| other.get(*key) != Some(*value))
     }
 
     /// A shared node is on the path to each of its keys.
@@ -254,7 +279,7 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
         Some((bound, Arc::new(upper)))
     }
 
-    /// Nodes are removed when they are empty, but never merged: topics are seldom deleted in such
+    /// Nodes are removed when they are empty, but never merged: entries are seldom deleted in such
     /// numbers that it matters, and every start builds the tree anew.
     fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
     where
@@ -301,6 +326,12 @@ impl<K, V> Default for Iter<'_, K, V> {
     }
 }
 
+impl<K, V> Clone for Iter<'_, K, V> {
+    fn clone(&self) -> Self {
+        Self { branches: self.branches.clone(), leaf: self.leaf.clone() }
+    }
+}
+
 impl<'a, K, V> Iter<'a, K, V> {
     fn enter(&mut self, node: &'a Node<K, V>) {
         match node {
@@ -326,9 +357,9 @@ impl<'a, K, V> Iterator for Iter<'a, K, V> {
     }
 }
 
-impl<K: PartialEq, V: PartialEq> PartialEq for PersistentMap<K, V> {
+impl<K: Ord, V: PartialEq> PartialEq for PersistentMap<K, V> {
     fn eq(&self, other: &Self) -> bool {
-        self.len == other.len && self.iter().eq(other.iter())
+        self.len == other.len && self.difference(other).next().is_none()
     }
 }
 
@@ -407,6 +438,14 @@ mod tests {
                 }
                 prop_assert_eq!(map.len(), model.len());
             }
+            if let Some((older, old_model)) = clones.last() {
+                let pairs = [(&map, &model), (older, old_model)];
+                for [(one, entries), (other, others)] in [pairs, [pairs[1], pairs[0]]] {
+                    let scanned = entries.iter().filter(|(k, v)| others.get(k) != Some(v));
+                    prop_assert!(BTreeMap::from_iter(one.difference(other)).into_iter().eq(scanned));
+                    prop_assert_eq!(one == other, entries == others);
+                }
+            }
             clones.push((map, model));
             for (map, model) in clones {
                 prop_assert!(map.iter().eq(model.iter()));
@@ -435,8 +474,8 @@ mod tests {
         assert!(old.len() > 1_500, "{}", old.len());
         let copied = new.iter().filter(|node| !old.contains(node)).count();
         assert!((2..=4).contains(&copied), "{copied} nodes were copied");
-        let unshared = map.unshared_values(&before);
+        let unshared = Vec::from_iter(map.unshared(&before).map(|(_, value)| value));
         assert!(unshared.contains(&&1) && unshared.len() <= NODE_LEN_MAX, "{unshared:?}");
-        assert_eq!(map.unshared_values(&PersistentMap::default()).len(), map.len());
+        assert_eq!(map.unshared(&PersistentMap::default()).count(), map.len());
     }
 }

@@ -225,10 +225,11 @@ impl Coordinator for GroupCoordinator {
         let (groups, offsets, mut ctx) = self.split_context(clock, actions);
         let Some(append) = ctx.appends.pop() else { return };
         offsets.on_committed(append.number, &append.on_commit.offsets);
-        if let Some(stored) = append.on_commit.assignment
-            && let Some(Group::Classic(group)) = groups.get_mut(&stored.group_id)
+        if let Some(group_id) = append.on_commit.classic_group
+            && let Some(Group::Classic(group)) = groups.get_mut(&group_id)
         {
             group.on_assignment_committed(append.number, &mut ctx);
+            group.on_returned_committed(append.number, &mut ctx);
         }
         for (token, reply) in append.deferred_reads {
             ctx.reply(token, reply);

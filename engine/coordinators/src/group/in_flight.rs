@@ -13,13 +13,8 @@ pub(super) type AppendNumber = u64;
 #[derive(Debug, Default)]
 pub(super) struct OnCommit {
     pub(super) offsets: Vec<OffsetKey>,
-    pub(super) assignment: Option<StoredAssignment>,
-}
-
-/// An assignment that an append stores.
-#[derive(Debug)]
-pub(super) struct StoredAssignment {
-    pub(super) group_id: GroupId,
+    /// The classic group whose members wait for the append.
+    pub(super) classic_group: Option<GroupId>,
 }
 
 #[derive(Debug)]

@@ -13,7 +13,7 @@ use crate::coordinator::{CoordinatorRecord, Token};
 use crate::group::call::{DescribedGroup, GroupError, GroupState, JoinedMember, ListedGroup};
 use crate::group::call::{GroupType, JoinReply, SyncReply};
 use crate::group::context::Context;
-use crate::group::in_flight::AppendNumber;
+use crate::group::in_flight::{AppendNumber, OnCommit};
 use crate::group::record::{GroupMetadataMember, GroupMetadataValue, group_record};
 use crate::group::subscription::{CONSUMER_PROTOCOL, subscribed_topics};
 use crate::group::timers::TimerKey;
@@ -56,6 +56,10 @@ pub(in crate::group) struct ClassicGroup {
     /// The append with the assignment of this generation, until it is committed. A generation would not identify it: a group that is
     /// deleted and created again counts from the start.
     pub(super) storing_assignment: Option<AppendNumber>,
+    /// The replies to the pending joins of static members whose new ids are in no append yet. Only a stable group has any.
+    pub(super) returned: BTreeMap<MemberId, JoinReply>,
+    /// The append that they wait for, which has the new ids of others.
+    pub(super) storing_returned: Option<AppendNumber>,
     /// The number of members that support each protocol.
     supported_protocols: BTreeMap<String, usize>,
     /// The number of members with a pending join.
@@ -85,6 +89,8 @@ impl ClassicGroup {
             pending_joins: BTreeSet::new(),
             pending_syncs: BTreeSet::new(),
             storing_assignment: None,
+            returned: BTreeMap::new(),
+            storing_returned: None,
             supported_protocols: BTreeMap::new(),
             awaiting_join_count: 0,
             subscribed_topics: None,
@@ -237,6 +243,7 @@ impl ClassicGroup {
         let member = self.members.remove(member_id)?;
         self.remove_from_counts(&member);
         self.pending_syncs.remove(member_id);
+        self.returned.remove(member_id);
         if let Some(instance_id) = &member.instance_id
             && self.static_members.get(instance_id) == Some(&member.id)
         {
@@ -407,6 +414,16 @@ impl ClassicGroup {
         }
     }
 
+    /// Appends the current state, unless it is too large for a batch.
+    pub(super) fn store(&self, ctx: &mut Context<'_>) -> Option<AppendNumber> {
+        let record = self.to_record(ctx.clock.wall_ms).ok();
+        let record = record.filter(|record| ctx.fits_in_batch([record].into_iter()))?;
+        let number = ctx.appends.next_number();
+        let on_commit = OnCommit { classic_group: Some(self.id.clone()), ..OnCommit::default() };
+        ctx.append(vec![record], on_commit);
+        Some(number)
+    }
+
     /// Builds the record that stores the current state.
     pub(super) fn to_record(&self, now_ms: TimestampMs) -> Result<CoordinatorRecord, EncodeError> {
         let members = self.members.values().map(|member| GroupMetadataMember {
@@ -483,7 +500,10 @@ impl ClassicGroup {
                 has_session || member.is_awaiting_reply(),
                 "a member has a session timeout or a pending call"
             );
-            assert!(member.awaiting_join.is_none() || self.state == GroupState::PreparingRebalance);
+            assert!(
+                member.awaiting_join.is_some() == self.returned.contains_key(&member.id)
+                    || self.state == GroupState::PreparingRebalance
+            );
             assert!(
                 member.awaiting_sync.is_none() || self.state == GroupState::CompletingRebalance
             );
@@ -497,6 +517,8 @@ impl ClassicGroup {
         let must_sync = !self.pending_syncs.is_empty();
         assert_eq!(is_set(TimerKey::Sync(self.id.clone())), must_sync);
         assert!(self.storing_assignment.is_none() || self.state == GroupState::CompletingRebalance);
+        let may_wait = self.state == GroupState::Stable && self.storing_returned.is_some();
+        assert!(self.returned.keys().all(|id| may_wait && self.members.contains_key(id)));
         match self.state {
             GroupState::Empty => assert!(self.members.is_empty() && !must_sync),
             GroupState::PreparingRebalance => assert!(!must_sync),

@@ -6,7 +6,6 @@ use super::memory::pending_bytes;
 use crate::coordinator::Token;
 use crate::group::call::{GroupError, GroupState, JoinCall, JoinReply};
 use crate::group::context::Context;
-use crate::group::in_flight::OnCommit;
 use crate::group::rebalances::{Cause, Participant};
 use crate::group::subscription::subscribed_topics;
 use crate::group::timers::TimerKey;
@@ -201,7 +200,6 @@ impl ClassicGroup {
         self.note_join(&new_id, cause, call, ctx);
         match self.state {
             GroupState::Stable if keeps_assignment => {
-                self.set_awaiting_join(&new_id, None);
                 let mut joined = self.join_reply(&new_id);
                 if call.supports_skip_assignment {
                     joined.skip_assignment = self.is_leader(&new_id);
@@ -211,7 +209,7 @@ impl ClassicGroup {
                     joined.leader = old_leader.as_deref().unwrap_or_default().to_owned();
                     joined.members.clear();
                 }
-                self.store_replaced_member(token, joined, ctx);
+                self.reply_when_stored(new_id, joined, ctx);
             }
             GroupState::Stable | GroupState::CompletingRebalance => {
                 self.prepare_rebalance(
@@ -243,21 +241,6 @@ impl ClassicGroup {
         }
         if self.is_leader(old_id) {
             self.leader = Some(new_id.clone());
-        }
-    }
-
-    /// Stores the group with the new id of a member, and answers the join when the record is committed.
-    fn store_replaced_member(&mut self, token: Token, joined: JoinReply, ctx: &mut Context<'_>) {
-        match self.to_record(ctx.clock.wall_ms) {
-            Ok(record) if ctx.fits_in_batch([&record].into_iter()) => {
-                ctx.append(vec![record], OnCommit::default());
-                ctx.reply_when_committed(token, GroupReply::Join(Ok(joined)));
-            }
-            _ => {
-                ctx.reply(token, GroupReply::Join(Err(GroupError::GroupTooLarge)));
-                self.note(Cause::TooLarge, ctx);
-                self.prepare_rebalance("the group metadata is too large to store", ctx);
-            }
         }
     }
 }

@@ -9,6 +9,7 @@ mod leave;
 mod member;
 mod memory;
 mod rebalance;
+mod returned;
 mod sync;
 
 pub(super) use group::ClassicGroup;

@@ -65,6 +65,7 @@ impl ClassicGroup {
             self.reset_assignment(&GroupError::RebalanceInProgress, ctx);
         }
         self.pending_syncs.clear();
+        self.returned.clear();
         ctx.timers.cancel(&TimerKey::Sync(self.id.clone()));
         let is_initial = self.state == GroupState::Empty;
         self.transition_to(GroupState::PreparingRebalance, ctx.clock.wall_ms);

@@ -10,7 +10,7 @@ use crate::coordinator::budget::Growth;
 use crate::group::GroupReply;
 use crate::group::call::{GroupError, GroupState, SyncCall};
 use crate::group::context::Context;
-use crate::group::in_flight::{AppendNumber, OnCommit, StoredAssignment};
+use crate::group::in_flight::AppendNumber;
 use crate::group::rebalances::Cause;
 use crate::group::timers::TimerKey;
 
@@ -72,18 +72,11 @@ impl ClassicGroup {
             let assignment = by_id.get(&*member.id).map(|bytes| Bytes::copy_from_slice(bytes));
             member.assignment = assignment.unwrap_or_default();
         }
-        match self.to_record(ctx.clock.wall_ms) {
-            Ok(record) if ctx.fits_in_batch([&record].into_iter()) => {
-                self.storing_assignment = Some(ctx.appends.next_number());
-                let assignment = StoredAssignment { group_id: self.id.clone() };
-                let on_commit = OnCommit { assignment: Some(assignment), ..OnCommit::default() };
-                ctx.append(vec![record], on_commit);
-            }
-            _ => {
-                self.reset_assignment(&GroupError::GroupTooLarge, ctx);
-                self.note(Cause::TooLarge, ctx);
-                self.prepare_rebalance("the assignment is too large to store", ctx);
-            }
+        self.storing_assignment = self.store(ctx);
+        if self.storing_assignment.is_none() {
+            self.reset_assignment(&GroupError::GroupTooLarge, ctx);
+            self.note(Cause::TooLarge, ctx);
+            self.prepare_rebalance("the assignment is too large to store", ctx);
         }
     }
 

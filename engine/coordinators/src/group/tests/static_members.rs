@@ -1,5 +1,7 @@
 //! Static members (KIP-345).
 
+use millrace_formats::splitmix::SplitMix64;
+
 use super::harness::*;
 use crate::group::call::*;
 use crate::group::{GroupCall, GroupReply};
@@ -76,6 +78,81 @@ fn join_reply_waits_for_the_commit_of_the_new_id() {
     assert_eq!(host.take(pending), None);
     host.commit_one();
     assert!(joined(host.take(pending).unwrap()).is_ok());
+}
+
+#[test]
+fn members_that_return_during_a_write_share_the_next_one() {
+    let mut host = Harness::new();
+    stable_statics(&mut host);
+    let stored = host.log.len();
+    host.auto_commit = false;
+    let restart = |random: u128| static_member(["i", "j"][usize::from(random % 2 == 1)], random);
+    let joins = Vec::from_iter((10..110).map(|it| host.send(GroupCall::Join(restart(it)))));
+    host.commit_one();
+    assert!(joined(host.take(joins[0]).unwrap()).is_ok());
+    for replaced in &joins[1..98] {
+        assert_eq!(joined(host.take(*replaced).unwrap()), Err(GroupError::FencedInstanceId));
+    }
+    assert_eq!((host.replies.len(), host.in_flight.len()), (0, 1));
+    host.commit_one();
+    assert!(joins[98..].iter().all(|join| joined(host.take(*join).unwrap()).is_ok()));
+    assert_eq!((host.log.len(), host.in_flight.len()), (stored + 2, 0));
+}
+
+#[test]
+fn a_crash_keeps_every_returned_member_that_was_answered() {
+    let (mut host, mut random) = (Harness::new(), SplitMix64::new(1));
+    stable_statics(&mut host);
+    host.auto_commit = false;
+    let (mut latest, mut answered) = ([None; 2], 0);
+    for _ in 0..2_000 {
+        match random.next_u64() % 8 {
+            0 => host.restart(),
+            1..4 => host.commit_one(),
+            choice => {
+                let at = usize::from(choice % 2 == 1);
+                let call = static_member(["i", "j"][at], random.next_u128());
+                latest[at] = Some(host.send(GroupCall::Join(call)));
+            }
+        }
+        assert!(host.in_flight.len() <= 1);
+        for reply in latest.map(|join| host.take(join?)).into_iter().flatten() {
+            let (back, mut successor) = (joined(reply).unwrap(), Harness::new());
+            successor.log.clone_from(&host.log);
+            successor.restart();
+            assert_eq!(successor.heartbeat(&back.member_id, 2), Ok(()));
+            answered += 1;
+        }
+    }
+    assert!(answered > 200, "{answered}");
+}
+
+#[test]
+fn member_that_waits_for_a_write_outlasts_its_session_and_takes_part_in_a_rebalance() {
+    let mut host = Harness::new();
+    stable_statics(&mut host);
+    host.auto_commit = false;
+    host.send(GroupCall::Join(static_member("i", 7)));
+    let waiting = host.send(GroupCall::Join(static_member("j", 8)));
+    host.advance(10_001);
+    let alone = joined(host.take(waiting).unwrap()).unwrap();
+    assert_eq!((alone.generation, alone.members.len()), (3, 1));
+    host.commit_one();
+    assert!(host.in_flight.is_empty(), "a generation is stored only with its assignment");
+}
+
+#[test]
+fn members_that_wait_for_a_record_that_is_too_large_are_refused() {
+    let mut host = Harness::new();
+    stable_statics(&mut host);
+    host.auto_commit = false;
+    let joins =
+        [("i", 7), ("j", 8)].map(|it| host.send(GroupCall::Join(static_member(it.0, it.1))));
+    host.coordinator.set_batch_bytes_max(100);
+    host.commit_one();
+    let errors = joins.map(|join| joined(host.take(join).unwrap()).err());
+    assert_eq!(errors, [None, Some(GroupError::GroupTooLarge)]);
+    assert_eq!(host.state(), GroupState::PreparingRebalance);
 }
 
 #[test]

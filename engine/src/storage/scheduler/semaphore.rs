@@ -1,23 +1,24 @@
 //! A fair semaphore for tasks of one thread. Waiters can be prioritized.
 
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::pin::Pin;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::task::{Context, Poll, Waker};
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Inner {
     available_permits: Cell<usize>,
-    waiters: RefCell<VecDeque<Rc<Waiter>>>,
-    /// Granted before `waiters`.
-    priority_waiters: RefCell<VecDeque<Rc<Waiter>>>,
+    waiters: RefCell<VecDeque<(Option<u64>, Weak<Waiter>)>>,
+    /// Those of `waiters` that have a key, and have not been prioritized.
+    by_key: RefCell<BTreeMap<u64, Weak<Waiter>>>,
+    /// Granted first. They keep their place in `waiters`, where they are skipped.
+    priority_waiters: RefCell<VecDeque<Weak<Waiter>>>,
 }
 
 #[derive(Debug, Default)]
 struct Waiter {
-    key: u64,
     is_granted: Cell<bool>,
     waker: RefCell<Option<Waker>>,
 }
@@ -30,24 +31,30 @@ impl Semaphore {
     /// Creates a semaphore with `permits` permits.
     #[must_use]
     pub fn new(permits: usize) -> Self {
-        let (waiters, priority_waiters) = (RefCell::default(), RefCell::default());
-        Self(Rc::new(Inner { available_permits: Cell::new(permits), waiters, priority_waiters }))
+        Self(Rc::new(Inner { available_permits: Cell::new(permits), ..Inner::default() }))
     }
 
     /// Joins the queue immediately. The returned future waits for the permit.
     pub fn acquire(&self) -> Acquire {
-        self.acquire_with_key(0)
+        self.join(None)
     }
 
     /// Like [`Semaphore::acquire`], with a key for [`Semaphore::prioritize`].
     pub fn acquire_with_key(&self, key: u64) -> Acquire {
-        let waiter = Rc::new(Waiter { key, ..Waiter::default() });
+        self.join(Some(key))
+    }
+
+    fn join(&self, key: Option<u64>) -> Acquire {
+        let waiter = Rc::new(Waiter::default());
         match self.0.available_permits.get().checked_sub(1) {
             Some(remaining) => {
                 self.0.available_permits.set(remaining);
                 waiter.is_granted.set(true);
             }
-            None => self.0.waiters.borrow_mut().push_back(Rc::clone(&waiter)),
+            None => {
+                self.0.waiters.borrow_mut().push_back((key, Rc::downgrade(&waiter)));
+                self.0.by_key.borrow_mut().extend(key.map(|key| (key, Rc::downgrade(&waiter))));
+            }
         }
         Acquire { semaphore: self.clone(), waiter: Some(waiter) }
     }
@@ -55,24 +62,25 @@ impl Semaphore {
     /// Moves the waiter with this key before all that have not been prioritized. Does nothing if there is
     /// none.
     pub fn prioritize(&self, key: u64) {
-        let mut waiters = self.0.waiters.borrow_mut();
-        let index = waiters.iter().position(|waiter| waiter.key == key);
-        let prioritized = index.and_then(|index| waiters.remove(index));
-        self.0.priority_waiters.borrow_mut().extend(prioritized);
+        self.0.priority_waiters.borrow_mut().extend(self.0.by_key.borrow_mut().remove(&key));
     }
 
     /// Passes a permit to the next waiter.
     fn release(&self) {
         loop {
             let next = self.0.priority_waiters.borrow_mut().pop_front();
-            let next = next.or_else(|| self.0.waiters.borrow_mut().pop_front());
+            let next = next.or_else(|| {
+                let (key, waiter) = self.0.waiters.borrow_mut().pop_front()?;
+                key.and_then(|key| self.0.by_key.borrow_mut().remove(&key));
+                Some(waiter)
+            });
             let Some(waiter) = next else {
                 self.0.available_permits.set(self.0.available_permits.get() + 1);
                 return;
             };
-            // If only the queue holds the waiter, its `Acquire` has been dropped.
-            if Rc::strong_count(&waiter) > 1 {
-                waiter.is_granted.set(true);
+            if let Some(waiter) = waiter.upgrade()
+                && !waiter.is_granted.replace(true)
+            {
                 if let Some(waker) = waiter.waker.borrow_mut().take() {
                     waker.wake();
                 }

@@ -252,7 +252,12 @@ pub(crate) async fn delete_partition(
     drop(running);
     let Some(target) = target.flatten() else { return };
     storage.0.disk_pressure.delay_deletion(storage.env(), at).await;
-    for file in storage.in_turn(storage.env().list_dir(&target)).await.unwrap_or_default() {
+    let files = storage.in_turn(storage.env().list_dir(&target)).await.unwrap_or_default();
+    // The other files are small.
+    for file in files
+        .iter()
+        .filter(|it| LogFileName::parse(&it.name).is_some_and(|it| it.kind == FileKind::Log))
+    {
         // If this fails, removing the directory does, too.
         drop(storage.remove_gradually(&file.path, || false).await);
     }
@@ -284,15 +289,12 @@ async fn rename_dir(
     if renamed.is_none() && !was_full {
         return Ok(None);
     }
-    let parent = target.parent().unwrap_or(&target);
-    let mut synced = storage.in_turn(storage.env().sync_dir(parent)).await;
+    let mut synced = storage.flush_log_dir().await;
     if synced.as_ref().is_err_and(is_full) {
         drop(storage.in_turn(storage.env().remove_dir(&target)).await);
-        synced = storage
-            .retry_while_full(async || storage.in_turn(storage.env().sync_dir(parent)).await)
-            .await;
+        synced = storage.retry_while_full(async || storage.flush_log_dir().await).await;
     }
-    synced.map_err(|error| storage_error("flush directory", parent, error))?;
+    synced.map_err(|error| storage_error("flush directory", storage.log_dir(), error))?;
     Ok(renamed.map(|()| target))
 }
 

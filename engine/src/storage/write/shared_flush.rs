@@ -35,6 +35,10 @@ pub struct SharedFlush<F> {
     completed: Cell<u64>,
     /// A later flush proves nothing about one that has failed.
     failure: OnceCell<StorageError>,
+    /// The same turn and counts for flushes of the log directory alone.
+    names_turn: Semaphore,
+    names_started: Cell<u64>,
+    names_completed: Cell<u64>,
 }
 
 struct FileSystem<F> {
@@ -53,6 +57,9 @@ impl<F> Default for SharedFlush<F> {
             started: Cell::new(0),
             completed: Cell::new(0),
             failure: OnceCell::new(),
+            names_turn: Semaphore::new(1),
+            names_started: Cell::new(0),
+            names_completed: Cell::new(0),
         }
     }
 }
@@ -123,6 +130,19 @@ impl Flushes {
 }
 
 impl Storage {
+    /// Makes the names in the log directory durable. The jobs that arrive during one flush share the next.
+    pub(super) async fn flush_log_dir(&self) -> io::Result<()> {
+        let SharedFlush { names_turn, names_started, names_completed, .. } = &self.0.shared_flush;
+        let earlier = names_started.get();
+        let _turn = names_turn.acquire().await;
+        if names_completed.get() <= earlier {
+            names_started.set(names_started.get() + 1);
+            self.in_turn(self.env().sync_dir(self.log_dir())).await?;
+            names_completed.set(names_started.get());
+        }
+        Ok(())
+    }
+
     /// Whether so many jobs are running that they should share flushes. A job asks before it waits for anything.
     pub(crate) fn has_many_jobs(&self) -> bool {
         self.running_jobs() >= self.0.shared_flush.jobs_min.get()

@@ -50,15 +50,22 @@ fn release_free_memory(at_once: bool) {
     unsafe { libmimalloc_sys::mi_collect(at_once) }
 }
 
-/// Partly used huge pages of 2 MiB take 30 to 50 MiB, which a lower memory limit cannot spare. Bytes.
-const HUGE_PAGES_MEMORY_LIMIT_MIN: u64 = 384 << 20;
+/// A lower memory limit has no room for partly used huge pages, nor for what the allocator keeps for a second. Bytes.
+const TIGHT_MEMORY_LIMIT: u64 = 2 << 30;
+const TIGHT_PURGE_DELAY_MS: std::ffi::c_long = 10;
+/// `mi_option_purge_delay`, which the bindings lack.
+const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
 
 /// The allocator asks for transparent huge pages. With pages of 16 or 64 KiB they have 32 or 512 MiB, so that the first access to one
 /// would exceed the memory that the broker plans for.
-fn avoid_wasteful_huge_pages() {
-    if rustix::param::page_size() > 4096
-        || ResourceLimits::detect().memory_bytes < HUGE_PAGES_MEMORY_LIMIT_MIN
-    {
+#[expect(unsafe_code, reason = "the allocator is written in C")]
+fn fit_allocator() {
+    let is_tight = ResourceLimits::detect().memory_bytes < TIGHT_MEMORY_LIMIT;
+    if is_tight {
+        // SAFETY: the option exists, and no other thread runs yet.
+        unsafe { libmimalloc_sys::mi_option_set(PURGE_DELAY, TIGHT_PURGE_DELAY_MS) }
+    }
+    if is_tight || rustix::param::page_size() > 4096 {
         // If a sandbox forbids this, the broker only uses more memory.
         rustix::thread::disable_transparent_huge_pages(true).unwrap_or_default();
     }
@@ -67,7 +74,7 @@ fn avoid_wasteful_huge_pages() {
 fn main() -> ExitCode {
     millrace_security::local_files::make_private();
     millrace_security::sasl::kerberos::adopt_java_configuration();
-    avoid_wasteful_huge_pages();
+    fit_allocator();
     memory::set_allocator_trim(|| release_free_memory(true));
     ring::on_idle_helper(|| release_free_memory(false));
     launch::run(&Cli::from_arguments())

@@ -138,7 +138,8 @@ impl ResourceLimits {
 
     fn fit_memory(self, config: &mut BrokerConfig) -> Option<Notice> {
         let taken = overhead_bytes(config) + state_bytes_max(self.memory_bytes);
-        let possible = self.memory_bytes.saturating_sub(taken).max(MEMORY_BYTES_MIN);
+        // The last third is for what the allocator has not returned yet.
+        let possible = (self.memory_bytes.saturating_sub(taken) / 3 * 2).max(MEMORY_BYTES_MIN);
         let (usual, shards) = (config.millrace.memory_bytes, u64::from(config.millrace.shards));
         let spare =
             (self.discardable_bytes / MACHINE_DIVISOR).min(self.memory_bytes / LIMIT_DIVISOR);
@@ -299,12 +300,12 @@ mod tests {
         for (properties, memory_mib, open_files, expected) in [
             ("", NONE, NONE, (31, 512)),
             ("", NONE, 1_024, (16, 512)),
-            ("", 2_048, NONE, (25, 512)),
-            ("", 256, 1_024, (3, 60)),
+            ("", 2_048, NONE, (25, 418)),
+            ("", 256, 1_024, (3, 40)),
             ("", 60, NONE, (1, 16)),
-            ("log.dirs=/a,/b,/c,/d", 256, NONE, (4, 40)),
-            ("millrace.shards=1", 256, NONE, (1, 100)),
-            ("millrace.pin.cores=0-4", 256, 64, (5, 20)),
+            ("log.dirs=/a,/b,/c,/d", 256, NONE, (4, 26)),
+            ("millrace.shards=1", 256, NONE, (1, 66)),
+            ("millrace.pin.cores=0-4", 256, 64, (5, 16)),
             ("millrace.memory.bytes=209715200", 256, NONE, (1, 200)),
         ] {
             assert_eq!(
@@ -411,7 +412,7 @@ mod tests {
             ("", 32, 64, None, 8_192),
             ("", 128, 256, None, 32_768),
             ("", 32, 256, Some(16), 4_096),
-            ("", 8, 256, Some(1), 512),
+            ("", 8, 256, Some(1), 274),
             ("", 8, 2, None, 512),
             // Strict overcommit, or a limit of the address space.
             ("", 32, 0, None, 512),

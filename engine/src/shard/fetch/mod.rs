@@ -3,3 +3,4 @@
 pub mod log_state;
 pub mod query;
 pub mod read;
+pub(super) mod read_part;

@@ -177,5 +177,5 @@ def survives(limit_mib: int, shards: int, context: Context) -> None:
 
 
 for each in itertools.product((512, 2048), (1, 15)):
-    check("memory mix: all loads at once get no broker killed in {} MiB with {} shards".format(*each), needs=("venv",), stage=FRESH,
+    check("memory mix: all loads at once get no broker killed in {} MiB with millrace.shards={}".format(*each), needs=("venv",), stage=FRESH,
           targets=("millrace",), long=True, seconds=SECONDS + 900)(functools.partial(survives, *each))

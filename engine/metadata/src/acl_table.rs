@@ -10,7 +10,7 @@ use millrace_formats::types::Uuid;
 use super::acl::{AclFilter, MATCH, WILDCARD, content};
 use super::record::AccessControlEntry;
 
-/// A resource name, a principal and a host. `None` stands for any.
+/// A resource name, a principal and a host. `None` matches every value.
 type Texts = [Option<Str>; 3];
 
 /// An entry, ordered by its resource name, principal and host, rotated so that the one at `first` leads. Any choice of these texts

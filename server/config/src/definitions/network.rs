@@ -32,7 +32,7 @@ definitions! {
     "connections.max.reauth.ms" Long "0" [Any] Medium supported
         "How long an authenticated connection may be used before the client has to authenticate again.";
     "max.connections" Int "2147483647" [AtLeast(0)] Medium supported
-        "Maximum number of connections. A listener can have an additional limit, with its prefix. If there are several listeners, only that applies to the one between brokers, which also has a reserve of file descriptors.";
+        "Maximum number of connections. Unless it is set, a broker allows one for each 96 KiB of its machine or container. A listener can have an additional limit, with its prefix. If there are several listeners, only that applies to the one between brokers, which also has a reserve of file descriptors.";
     "max.connections.per.ip" Int "2147483647" [AtLeast(0)] Medium supported
         "Maximum number of connections per client IP address.";
     "max.connections.per.ip.overrides" String "" [Any] Medium supported

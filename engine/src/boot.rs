@@ -42,7 +42,8 @@ pub use files::{BROKER_EPOCH, RESTORED};
 pub use settings::{EngineSettings, METADATA_DIR};
 pub use shutdown::{clean_shutdown_files, replace_file};
 pub use start::{
-    ClusterMemberFactory, EngineHandle, ShardQueues, ShardServer, connect_shards, run_shard, start,
+    ClusterMemberFactory, EngineHandle, ShardQueues, ShardServer, connect_shards, run_shard,
+    shard_buffer_bytes, start,
 };
 
 pub use crate::driver::ShardShutdown;

@@ -22,6 +22,9 @@ pub const DIRECT_RECEIVE_BYTES: usize = 16 * 1024;
 /// How much of a frame that is probably large is received before its own buffer is allocated. Bytes.
 pub const LARGE_FRAME_START_BYTES: u32 = 512;
 
+/// How much is received of an unknown frame while a container has many connections. Bytes.
+pub const CROWDED_RECEIVE_BYTES: usize = 2 * 1024;
+
 /// How much is received at a time from a client that is not authenticated. Larger frames and TLS handshakes need a reservation. Bytes.
 pub const HANDSHAKE_RECEIVE_BYTES: u32 = 8 * 1024;
 
@@ -63,6 +66,9 @@ pub const SENDER_STALL_TIMEOUT_MS: u64 = 3_000;
 
 /// Part of the request memory for the beginnings of large frames. Frames that have arrived completely get the same amount again.
 pub const FRAME_MEMORY_DIVISOR: usize = 8;
+
+/// The slot of a shard in a shared budget admits its equal share, and at least a batch of the default size. Bytes.
+pub const SLOT_BYTES_MIN: usize = (1024 + 256) * 1024;
 
 /// Part of a shared budget that all shards together take ahead of their needs.
 pub const MEMORY_ADVANCE_DIVISOR: usize = 32;

@@ -33,7 +33,7 @@ pub struct FrameBudgets {
     pub arrived: MemoryBudget,
     /// Admits one frame at a time, in addition to the other budgets.
     pub oversize: MemoryBudget,
-    /// For the decoded names of large requests. Each shard has its own.
+    /// For the decoded names of large requests.
     pub names: MemoryBudget,
     /// The size of the main budget.
     pub main_bytes: usize,
@@ -45,13 +45,13 @@ impl FrameBudgets {
     pub fn new(bytes: usize) -> Self {
         let part = bytes / FRAME_MEMORY_DIVISOR;
         let [growing, arrived, oversize] = [part, part, 0].map(MemoryBudget::new);
-        let names = MemoryBudget::new(millrace_formats::codec::NAMES_BUDGET_MAX);
+        let names = MemoryBudget::new(part.max(millrace_formats::codec::NAMES_BUDGET_MAX));
         Self { growing, arrived, oversize, names, main_bytes: bytes - 2 * part }
     }
 
     /// The budgets that all shards share, for [`SharedBudgets::join`].
-    pub const fn budgets(&mut self) -> [&mut MemoryBudget; 3] {
-        [&mut self.growing, &mut self.arrived, &mut self.oversize]
+    pub const fn budgets(&mut self) -> [&mut MemoryBudget; 4] {
+        [&mut self.growing, &mut self.arrived, &mut self.oversize, &mut self.names]
     }
 }
 
@@ -169,10 +169,12 @@ impl MemoryBudget {
         self.used() <= self.max() / STALLED_MEMORY_DIVISOR
     }
 
-    /// A budget for one more reservation of this shard, so that slow clients of other shards cannot stop it. `None` without other shards.
+    /// A budget for one more reservation of this shard, so that slow clients of other shards cannot stop it. `None` without other shards,
+    /// and if the slots of all shards have no room for so many `bytes`.
     #[must_use]
-    pub fn own_slot(&self) -> Option<&Self> {
-        self.0.own_slot.as_ref()
+    pub fn own_slot(&self, bytes: usize) -> Option<&Self> {
+        let (slot, bytes_max) = self.0.own_slot.as_ref()?;
+        (bytes <= *bytes_max).then_some(slot)
     }
 
     /// Creates an empty reservation.
@@ -227,7 +229,7 @@ impl Reservation {
     /// Releases all memory, and waits for `bytes` from the budget or for the slot of this shard.
     pub async fn renew(&mut self, bytes: usize) {
         self.clear();
-        let Some(mut slot) = self.budget.own_slot().map(MemoryBudget::reservation) else {
+        let Some(mut slot) = self.budget.own_slot(bytes).map(MemoryBudget::reservation) else {
             return self.reserve(bytes).await;
         };
         race(self.reserve(bytes), slot.reserve(bytes)).await;

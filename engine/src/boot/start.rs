@@ -15,6 +15,7 @@ use millrace_base::limits::{
     METADATA_RESERVED_BYTES, SHARD_INCOMING_MESSAGES_MAX, SHARD_QUEUE_MESSAGES_MAX,
 };
 use millrace_formats::types::{ShardId, TopicPartition, Uuid};
+use millrace_io::ring::RingOptions;
 use millrace_io::runtime::{Runtime, ShardSpec};
 use millrace_io::shard_queue::{ShardQueueReceiver, ShardQueueSender, shard_queue};
 use millrace_io::{Env, Wake};
@@ -91,8 +92,7 @@ pub fn connect_shards(wakes: &[Arc<dyn Wake>]) -> Vec<ShardQueues> {
             receivers: Vec::new(),
         })
         .collect();
-    let capacity = (count.saturating_sub(1) * SHARD_QUEUE_MESSAGES_MAX.get())
-        .min(SHARD_INCOMING_MESSAGES_MAX.get());
+    let capacity = queue_capacity(count);
     for (to, wake) in wakes.iter().enumerate() {
         let (sender, receiver) =
             (count > 1).then(|| shard_queue(capacity, Arc::clone(wake))).unzip();
@@ -102,6 +102,27 @@ pub fn connect_shards(wakes: &[Arc<dyn Wake>]) -> Vec<ShardQueues> {
         }
     }
     queues
+}
+
+fn queue_capacity(shards: usize) -> usize {
+    (shards.saturating_sub(1) * SHARD_QUEUE_MESSAGES_MAX.get())
+        .min(SHARD_INCOMING_MESSAGES_MAX.get())
+}
+
+/// The receive buffers take at most a quarter of what the shard has for records.
+fn ring_options(shard_pool_bytes: usize) -> RingOptions {
+    let usual = RingOptions::default();
+    let affordable = shard_pool_bytes / 4 / usual.receive_buffer_bytes as usize;
+    let receive_buffers = usual.receive_buffers.min(1 << affordable.clamp(8, 1024).ilog2());
+    RingOptions { receive_buffers, ..usual }
+}
+
+/// The queues and receive buffers of all shards, for this [`EngineSettings::pool_bytes`]. Bytes.
+#[must_use]
+pub fn shard_buffer_bytes(shards: usize, pool_bytes: usize) -> usize {
+    let ring = ring_options(pool_bytes / shards.max(1));
+    let received = usize::from(ring.receive_buffers) * ring.receive_buffer_bytes as usize;
+    shards * (received + queue_capacity(shards) * size_of::<Message>())
 }
 
 /// The server of one shard. It starts once the broker is registered.
@@ -157,6 +178,7 @@ where
         let mut spec = ShardSpec::new(shard, core)?;
         // Keep released memory while there is load: page faults cost far more than reuse.
         spec.pool_bytes_max = settings.per_shard(settings.pool_bytes);
+        spec.ring = ring_options(spec.pool_bytes_max);
         spec.ring.shards_per_disk = usize::from(settings.shards) / settings.log_dirs.len().max(1);
         spec.backend = settings.io_backend;
         spec.lock_files.clone_from(&lock_files);

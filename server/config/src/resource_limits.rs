@@ -231,6 +231,12 @@ impl BrokerConfig {
         let part = self.shard_memory_bytes() / REQUEST_MEMORY_DIVISOR;
         self.network.queued_bytes_max.map_or(part, |bytes| bytes.min(part * 2))
     }
+
+    /// The rest of the shards' part, which is for records.
+    #[doc(hidden)]
+    pub fn pool_bytes(&self) -> u64 {
+        self.shard_memory_bytes() - self.request_memory_bytes()
+    }
 }
 
 /// What the default limits let partitions, connections, groups, producers and sockets take of `room`. The reserves of groups and producers

@@ -6,7 +6,7 @@ use millrace_engine::shard::call::GetStats;
 use millrace_engine::shard::stats::{MemoryStats, ShardStats};
 
 use super::{Broker, on_shard};
-use crate::memory_budget::MemoryBudget;
+use crate::memory_budget::{FrameBudgets, MemoryBudget};
 
 /// What an idle connection without TLS takes in the process. Bytes.
 const CONNECTION_BYTES: usize = 6 * 1024;
@@ -24,8 +24,8 @@ pub struct ShardMemory {
 impl ShardMemory {
     /// `stats` are those of the broker's shard.
     pub(crate) fn of(broker: &Broker, stats: &ShardStats) -> Self {
-        let frames = &broker.frame_budgets;
-        let budgets = [&broker.request_memory, &frames.growing, &frames.arrived, &frames.oversize];
+        let FrameBudgets { growing, arrived, oversize, names, .. } = &broker.frame_budgets;
+        let budgets = [&broker.request_memory, growing, arrived, oversize, names];
         let open: u64 = broker.metrics.sockets.counts().listeners.values().map(|it| it.open).sum();
         Self {
             engine: stats.memory,

@@ -26,7 +26,7 @@ pub(super) fn engine_settings(config: &Arc<BrokerConfig>, addresses: &Addresses)
     let (millrace, cluster) = (&config.millrace, config.cluster.as_ref());
     let bytes = |count: u64| usize::try_from(count).unwrap_or(usize::MAX);
     let memory_bytes = config.shard_memory_bytes();
-    let pool_bytes = memory_bytes - config.request_memory_bytes();
+    let pool_bytes = config.pool_bytes();
     let cache_bytes = memory_bytes / CACHE_MEMORY_DIVISOR;
     // Indexes, read-ahead, and records that wait to be copied to the read cache.
     let caches = 2 + u64::from(millrace.read_cache_bytes > 0);

@@ -13,8 +13,8 @@ use super::ledger::{Claim, Ledger, Ticket};
 pub(super) struct Account {
     pub ledger: Arc<Ledger>,
     pub shard: usize,
-    /// See [`MemoryBudget::own_slot`].
-    pub own_slot: Option<MemoryBudget>,
+    /// See [`MemoryBudget::own_slot`]. With the most bytes that it admits.
+    pub own_slot: Option<(MemoryBudget, usize)>,
     /// How much more it takes. It keeps at most twice that.
     advance_bytes: usize,
     spare: Cell<usize>,

@@ -8,7 +8,7 @@ use std::task::{Poll, Waker};
 use super::MemoryBudget;
 use super::account::Account;
 use super::ledger::Ledger;
-use crate::limits::{MEMORY_ADVANCE_BYTES_MAX, MEMORY_ADVANCE_DIVISOR};
+use crate::limits::{MEMORY_ADVANCE_BYTES_MAX, MEMORY_ADVANCE_DIVISOR, SLOT_BYTES_MIN};
 
 /// The budgets that the shards of one broker have in common. Clones share them.
 #[derive(Debug, Clone, Default)]
@@ -23,7 +23,8 @@ impl SharedBudgets {
             let advance = ledger.max / shards / MEMORY_ADVANCE_DIVISOR;
             let advance = advance.min(MEMORY_ADVANCE_BYTES_MAX);
             let mut account = Account::new(Arc::clone(ledger), shard, advance);
-            account.own_slot = (shards > 1).then(|| MemoryBudget::new(0));
+            let slot_bytes = (ledger.max / shards).max(SLOT_BYTES_MIN);
+            account.own_slot = (shards > 1).then(|| (MemoryBudget::new(0), slot_bytes));
             budget.0 = Rc::new(account);
             Rc::clone(&budget.0)
         });
@@ -105,6 +106,14 @@ mod tests {
         assert!(block_on(poll_once(second.renew(9))).is_some());
         drop(slow);
         assert_eq!(first.budget().free(), MAX);
+    }
+
+    #[test]
+    fn large_responses_do_not_multiply_with_the_shards() {
+        let shared = SharedBudgets::default();
+        let mut responses = Vec::from_iter((0..15).map(|it| join(&shared, it, 15).0.reservation()));
+        let served = responses.iter_mut().filter_map(|it| block_on(poll_once(it.renew(10 << 20))));
+        assert_eq!(served.count(), 1);
     }
 
     #[test]

@@ -236,7 +236,7 @@ impl<S: StreamSocket> Connection<S> {
     }
 
     async fn receive_copy(&self) -> Result<(), CloseReason> {
-        let bytes_max = self.session.borrow().receive_bytes_max();
+        let bytes_max = self.session.borrow().receive_bytes_max(self.buffers.is_crowded());
         let received = self.stream.recv_up_to(bytes_max).await?;
         self.record_received(received.len())?;
         if received.len() >= DIRECT_RECEIVE_BYTES {

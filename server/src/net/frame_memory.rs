@@ -210,7 +210,7 @@ impl<S: StreamSocket> Connection<S> {
             }
             reserve_if(fits, budget, frame_bytes).await
         };
-        let Some(slot) = main.own_slot() else { return arrived.await };
+        let Some(slot) = main.own_slot(frame_bytes) else { return arrived.await };
         race(arrived, reserve_if(frame_bytes <= USUAL_FRAME_BYTES_MAX, slot, frame_bytes)).await
     }
 

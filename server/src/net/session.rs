@@ -14,8 +14,8 @@ use millrace_formats::codec::Frame;
 
 use crate::api::{self, Outcome, RequestError, ResponseFuture};
 use crate::limits::{
-    DIRECT_RECEIVE_BYTES, FRAME_GROWTH_FACTOR, FRAME_INITIAL_BYTES, LARGE_FRAME_START_BYTES,
-    PIPELINED_BYTES_MAX, PIPELINED_REQUESTS_MAX, RECEIVE_BYTES,
+    CROWDED_RECEIVE_BYTES, DIRECT_RECEIVE_BYTES, FRAME_GROWTH_FACTOR, FRAME_INITIAL_BYTES,
+    LARGE_FRAME_START_BYTES, PIPELINED_BYTES_MAX, PIPELINED_REQUESTS_MAX, RECEIVE_BYTES,
 };
 use crate::memory_budget::Reservation;
 use crate::protocol::frame::{FrameError, SIZE_BYTES, frame_size};
@@ -175,7 +175,10 @@ impl Session {
         };
         let size = self.size_of(*prefix)?;
         let missing = (SIZE_BYTES + size).saturating_sub(self.received.len());
-        if missing >= DIRECT_RECEIVE_BYTES {
+        // A copy would bring the start of the next frame, which would double the large buffer and keep it alive.
+        if missing >= DIRECT_RECEIVE_BYTES
+            || (missing > 0 && self.received.len() > FRAME_INITIAL_BYTES)
+        {
             return Ok(NextStep::ReceiveDirect { frame_bytes: SIZE_BYTES + size });
         }
         if missing > 0 {
@@ -234,11 +237,16 @@ impl Session {
     }
 
     /// How many bytes [`NextStep::Receive`] receives at most. Only the start of a large frame, because the rest can be received
-    /// directly into the buffer of the frame once its size is known.
+    /// directly into the buffer of the frame once its size is known. No budget covers these bytes, so a connection that `is_crowded`
+    /// by others receives little more than the rest of a small frame.
     #[must_use]
-    pub fn receive_bytes_max(&self) -> u32 {
+    pub fn receive_bytes_max(&self, is_crowded: bool) -> u32 {
         if self.last_frame_bytes > SIZE_BYTES + FRAME_INITIAL_BYTES && self.received.is_empty() {
             LARGE_FRAME_START_BYTES
+        } else if is_crowded {
+            let missing = self.announced_bytes().saturating_sub(self.received.len());
+            let bytes = missing.clamp(CROWDED_RECEIVE_BYTES, DIRECT_RECEIVE_BYTES);
+            u32::try_from(bytes).unwrap_or(u32::MAX)
         } else {
             u32::MAX
         }

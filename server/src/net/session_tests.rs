@@ -146,8 +146,7 @@ fn buffer_of_a_large_frame_grows_with_the_received_bytes() {
         received += count;
         session.return_buffer(buffer);
     }
-    assert!(received > frame_bytes - DIRECT_RECEIVE_BYTES);
-    session.receive(&vec![0; frame_bytes + 4 - received]);
+    assert_eq!(received, frame_bytes + 4, "also the last bytes are received directly");
     assert!(is_begin(&session.next_step().unwrap()));
 }
 
@@ -158,10 +157,10 @@ fn only_the_start_of_a_frame_is_received_after_a_large_one() {
         session.receive(&frame(PRODUCE, len));
         assert!(is_begin(&session.next_step().unwrap()));
         let is_large = len > FRAME_INITIAL_BYTES;
-        assert_eq!(session.receive_bytes_max() == LARGE_FRAME_START_BYTES, is_large, "{len}");
+        assert_eq!(session.receive_bytes_max(false) == LARGE_FRAME_START_BYTES, is_large, "{len}");
     }
     session.receive(&frame(PRODUCE, 10)[..5]);
-    assert_eq!(session.receive_bytes_max(), u32::MAX, "the size of the frame is known");
+    assert_eq!(session.receive_bytes_max(false), u32::MAX, "the size of the frame is known");
 }
 
 #[test]
@@ -262,5 +261,17 @@ proptest! {
             at = end;
             while let Ok(NextStep::Begin { .. }) = session.next_step() {}
         }
+    }
+}
+
+#[test]
+fn crowded_connection_receives_little_beyond_a_small_frame() {
+    for (len, expected) in
+        [(100, CROWDED_RECEIVE_BYTES), (9_001, 9_000), (1 << 20, DIRECT_RECEIVE_BYTES)]
+    {
+        let mut session = Session::new(usize::MAX);
+        assert_eq!(session.receive_bytes_max(true) as usize, CROWDED_RECEIVE_BYTES);
+        session.receive(&frame(PRODUCE, len)[..5]);
+        assert_eq!(session.receive_bytes_max(true) as usize, expected);
     }
 }

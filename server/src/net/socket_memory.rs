@@ -15,6 +15,8 @@ use millrace_io::network::{SocketOptions, StreamSocket};
 const GRANT_BYTES_MIN: usize = 64 * 1024;
 /// About what the kernel lets a buffer grow to by default. Bytes.
 const GRANT_BYTES_MAX: usize = 8 << 20;
+/// What a connection may hold of received bytes while it waits for their memory, unless it is crowded. Bytes.
+const RECEIVED_BYTES_MAX: usize = 128 * 1024;
 
 /// The memory for the buffers of all shards.
 #[derive(Debug)]
@@ -22,11 +24,17 @@ pub(super) struct SocketMemory {
     bytes_max: usize,
     granted_bytes: AtomicUsize,
     grants: AtomicUsize,
+    connections: AtomicUsize,
 }
 
 impl SocketMemory {
     pub fn new(bytes_max: usize) -> Arc<Self> {
-        Arc::new(Self { bytes_max, granted_bytes: 0.into(), grants: 0.into() })
+        Arc::new(Self {
+            bytes_max,
+            granted_bytes: 0.into(),
+            grants: 0.into(),
+            connections: 0.into(),
+        })
     }
 }
 
@@ -41,7 +49,7 @@ impl Grant {
     /// Takes an equal share of half of the memory. The other half is for newcomers, because a connection that waits keeps its grant.
     /// Returns the new limit of the buffer, unless the socket needs no change.
     fn adjust(&self) -> Option<usize> {
-        let SocketMemory { bytes_max, granted_bytes, grants } = &*self.memory;
+        let SocketMemory { bytes_max, granted_bytes, grants, .. } = &*self.memory;
         let before = self.bytes.get();
         if before == 0 {
             grants.fetch_add(1, Relaxed);
@@ -72,6 +80,15 @@ impl Drop for Grant {
 pub(super) struct BufferGrants {
     receive: Option<Grant>,
     send: Option<Grant>,
+    memory: Option<Arc<SocketMemory>>,
+}
+
+impl Drop for BufferGrants {
+    fn drop(&mut self) {
+        if let Some(memory) = &self.memory {
+            memory.connections.fetch_sub(1, Relaxed);
+        }
+    }
 }
 
 impl BufferGrants {
@@ -80,11 +97,21 @@ impl BufferGrants {
             let memory = Arc::clone(memory.filter(|_| configured.is_none())?);
             Some(Grant { memory, bytes: Cell::new(0) })
         };
+        if let Some(memory) = memory {
+            memory.connections.fetch_add(1, Relaxed);
+        }
         let network = &config.network;
         Self {
             receive: grant(network.receive_buffer_bytes),
             send: grant(network.send_buffer_bytes),
+            memory: memory.cloned(),
         }
+    }
+
+    /// Whether the broker has too many connections to let each one receive ahead.
+    pub fn is_crowded(&self) -> bool {
+        let memory = self.memory.as_ref();
+        memory.is_some_and(|it| it.connections.load(Relaxed) > it.bytes_max / RECEIVED_BYTES_MAX)
     }
 
     /// The client sends much at once.

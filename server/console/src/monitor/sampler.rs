@@ -51,6 +51,10 @@ impl<'a> Sampler<'a> {
         let local = topology.node_id;
         let answers = monitor.ask_all(local, &topology.brokers, &Query::Report, wait);
         let is_recorded = clock_s - self.recorded.clock_s >= RECORDED_EVERY_S;
+        if is_recorded {
+            // It is about to be replaced, and has a copy of all offsets.
+            self.earlier = Arc::default();
+        }
         let before = if is_recorded { &self.recorded } else { &self.earlier };
         let mut now = Snapshot { time_ms, ..Snapshot::join(topology, answers, clock_s, before) };
         now.notices.extend(now.brokers.iter().filter_map(Broker::recording_notice));

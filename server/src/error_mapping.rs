@@ -154,7 +154,8 @@ impl ToErrorCode for TransactionError {
             TransactionError::NotFound => ErrorCode::TransactionalIdNotFound,
             // As in Kafka: MESSAGE_TOO_LARGE would seem to be about the producer's records.
             TransactionError::TooLarge => ErrorCode::UnknownServerError,
-            TransactionError::Full => ErrorCode::PolicyViolation,
+            // Clients retry this, and room returns when other ids expire.
+            TransactionError::Full => ErrorCode::CoordinatorLoadInProgress,
             TransactionError::NotCoordinator => ErrorCode::NotCoordinator,
         }
     }

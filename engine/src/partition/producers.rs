@@ -301,6 +301,8 @@ pub struct ProducerStates {
     unreplicated: UnreplicatedTransactions,
     verifications: first_batch::Verifications,
     first_sequences: first_sequence::FirstSequences,
+    /// The producer whose first batch came last.
+    pub newest_id: ProducerId,
     /// The last markers of the log.
     pub recent_markers: RecentMarkers,
 }
@@ -419,8 +421,10 @@ impl ProducerStates {
         if !header.has_producer_id() {
             return;
         }
-        let producer =
-            self.by_id.entry(header.producer_id).or_insert_with(|| Box::new(ProducerState::new()));
+        let producer = self.by_id.entry(header.producer_id).or_insert_with(|| {
+            self.newest_id = header.producer_id;
+            Box::new(ProducerState::new())
+        });
         producer.enter_epoch(header.producer_epoch);
         producer.batches.push(BatchMetadata {
             last_sequence: header.last_sequence(),

@@ -294,7 +294,7 @@ impl Shard {
         }
         let commits = CommitPipeline::new(wal, wal_id, was_clean, &settings, &log_dirs);
         let dynamic_settings = settings.broker_config.settings(&BrokerOverrides::default());
-        let memory = PartitionMemory::new(settings.producer_budget.producers.clone());
+        let memory = PartitionMemory::new(&settings.producer_budget);
         Self {
             settings,
             dynamic_settings,

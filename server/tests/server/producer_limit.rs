@@ -55,7 +55,8 @@ fn new_producers_wait_for_memory_while_known_ones_continue() {
     assert!(all_have(&write(client, "b", first, 0), 0), "known producers have a reserve");
 
     // Other brokers still assign ids.
-    let refused = (5_000..5_020).find(|id| all_have(&write(client, "a", *id, 0), RETRY)).unwrap();
+    let refused = 5_000;
+    assert!(all_have(&write(client, "a", refused, 0), RETRY), "newcomers have no reserve");
     assert_eq!(write(client, "a", first, 0), [(0, 0); PARTITIONS as usize], "a duplicate");
     assert!(all_have(&write(client, "a", first, 1), 0));
     broker.wait_for_log("millrace.producer.memory.bytes");

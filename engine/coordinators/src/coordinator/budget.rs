@@ -4,8 +4,10 @@
 //! deleting never ask.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicI64, AtomicUsize};
+
+use millrace_formats::types::ProducerId;
 
 const LOGGED_ID_BYTES_MAX: usize = 255;
 
@@ -20,7 +22,7 @@ pub enum Growth {
     FurtherPartition = 2,
     /// A member that joins an existing group.
     NewMember = 3,
-    /// The subscription or the assignment of a member.
+    /// The subscription or the assignment of a member, or a further partition of an open transaction.
     Member = 4,
 }
 
@@ -110,6 +112,42 @@ pub struct ProducerBudget {
     pub producers: StateBudget,
     /// For the partitions of open transactions, which therefore continue however many producers there are.
     pub open_transactions: StateBudget,
+    /// Only these producers may use the reserve. Newcomers can get their ids from other brokers.
+    pub known: KnownProducers,
+}
+
+/// Controllers assign ids to brokers in ascending blocks of this size.
+const ID_BLOCK: ProducerId = 1_000;
+const KNOWN_BLOCKS: usize = 1_024;
+
+/// Tells the producers that are at least as old as those which have written to this broker. Clones share their content.
+#[derive(Debug, Clone)]
+pub struct KnownProducers {
+    /// For each block, the id after the highest known one. A much later block takes the place of an earlier one.
+    ends: Arc<[AtomicI64]>,
+}
+
+impl Default for KnownProducers {
+    fn default() -> Self {
+        Self { ends: (0..KNOWN_BLOCKS).map(|_| AtomicI64::new(0)).collect() }
+    }
+}
+
+impl KnownProducers {
+    fn end(&self, id: ProducerId) -> &AtomicI64 {
+        &self.ends[(id / ID_BLOCK).unsigned_abs() as usize % KNOWN_BLOCKS]
+    }
+
+    /// Notes that a partition has a record of the producer.
+    pub fn add(&self, id: ProducerId) {
+        self.end(id).fetch_max(id.saturating_add(1), Relaxed);
+    }
+
+    /// What a further partition of the producer counts as.
+    #[must_use]
+    pub fn growth(&self, id: ProducerId) -> Growth {
+        if id < self.end(id).load(Relaxed) { Growth::FurtherPartition } else { Growth::Newcomer }
+    }
 }
 
 impl ProducerBudget {
@@ -117,11 +155,15 @@ impl ProducerBudget {
     pub const REMEDY: &str = "let applications reuse their producers, lower producer.id.expiration.ms or \
         transactional.id.expiration.ms, or raise millrace.producer.memory.bytes";
 
-    /// Creates an unused budget. With its reserves, it takes up to one and a half times `bytes_max`.
+    /// Creates an unused budget. With its reserves, it takes about one and a half times `bytes_max`.
     #[must_use]
     pub fn new(bytes_max: usize) -> Self {
         let open_transactions = StateBudget::new(bytes_max / 4);
-        Self { producers: StateBudget::new(bytes_max), open_transactions }
+        Self {
+            producers: StateBudget::new(bytes_max),
+            open_transactions,
+            known: KnownProducers::default(),
+        }
     }
 }
 

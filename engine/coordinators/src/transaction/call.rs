@@ -163,7 +163,7 @@ pub enum TransactionError {
     /// The record of the transaction would exceed `max.message.bytes` of `__transaction_state`.
     #[error("the transaction has too many partitions")]
     TooLarge,
-    /// The coordinator has no memory left for another transactional id or partition.
+    /// The coordinator has no memory left for another transactional id.
     #[error("the coordinator has too many transactional ids")]
     Full,
     /// Nothing has changed. The caller repeats the call with an unused producer id.

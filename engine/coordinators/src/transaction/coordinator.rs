@@ -202,12 +202,12 @@ impl Coordinator for TransactionCoordinator {
     }
 }
 
-fn check_memory(memory: &Charge, what: &str) -> Result<(), TransactionError> {
-    if memory.budget.has_room(Growth::Newcomer, 1) {
+fn check_memory(memory: &Charge, growth: Growth, what: &str) -> Result<(), TransactionError> {
+    if memory.budget.has_room(growth, 1) {
         return Ok(());
     }
     let remedy = ProducerBudget::REMEDY;
-    tracing::warn!("the memory for producers is used up, so new {what} are refused ({remedy})");
+    tracing::warn!("the memory for producers is used up, so new {what} wait ({remedy})");
     Err(TransactionError::Full)
 }
 
@@ -330,7 +330,7 @@ impl TransactionCoordinator {
         let next = if let Ok(current) = self.find(id) {
             current.init(call, self.level, now_ms)?
         } else {
-            check_memory(&self.store.id_memory, "transactional ids")?;
+            check_memory(&self.store.id_memory, Growth::Newcomer, "transactional ids")?;
             Transaction::first(call, now_ms)?
         };
         let (producer, is_aborting) = (next.producer, next.state.is_ending());
@@ -345,8 +345,12 @@ impl TransactionCoordinator {
         actions: &mut Actions,
     ) -> Result<(), TransactionError> {
         let id = &call.transactional_id;
-        let Some(next) = self.find(id)?.add_partitions(call, now_ms)? else { return Ok(()) };
-        check_memory(&self.store.partition_memory, "partitions of open transactions")?;
+        let current = self.find(id)?;
+        let Some(next) = current.add_partitions(call, now_ms)? else { return Ok(()) };
+        let growth = if current.partitions.is_empty() { Growth::Newcomer } else { Growth::Member };
+        // Produce requests pass this error on as one that clients retry.
+        check_memory(&self.store.partition_memory, growth, "partitions of open transactions")
+            .map_err(|_| TransactionError::ConcurrentTransactions)?;
         let encoded = record::encode(id, Some(&next), self.level, now_ms);
         if HEADER_BYTES + stored_bytes(&encoded) > self.batch_bytes_max {
             return Err(TransactionError::TooLarge);

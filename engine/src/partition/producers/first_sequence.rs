@@ -75,12 +75,15 @@ impl ProducerStates {
     #[cold]
     pub fn check_known(
         &mut self,
-        records: &[u8],
+        header: &BatchHeader,
         now_ms: TimestampMs,
     ) -> Result<(), ProducerError> {
-        let is_new = |it: BatchHeader| it.has_producer_id() && self.get(it.producer_id).is_none();
-        if !BatchHeader::parse(records).is_ok_and(is_new) {
+        if !header.has_producer_id() || self.get(header.producer_id).is_some() {
             return Ok(());
+        }
+        // A later batch that is awaited must not pass this one.
+        if let Some(awaited) = self.first_sequences.refused.get_mut(&header.producer_id) {
+            awaited.sequence = awaited.sequence.min(header.base_sequence);
         }
         self.first_sequences.doubtful_until_ms = Some(now_ms.saturating_add(WAIT_MS));
         tracing::warn!("batch refused: {}", ProducerError::NoMemory);

@@ -3,7 +3,7 @@
 
 use millrace_base::Few;
 use millrace_base::inject_fault;
-use millrace_coordinators::coordinator::budget::{Growth, StateBudget};
+use millrace_coordinators::coordinator::budget::Growth;
 use millrace_formats::record::batch::BatchHeader;
 use millrace_formats::types::{Nanos, TopicPartition};
 
@@ -14,6 +14,7 @@ use crate::shard::call::{Acks, Append, AppendItem, AppendOrigin, AppendReply, Ap
 use crate::shard::event::{Conversion, ConvertedBatch, Effect};
 use crate::shard::opening::QueuedItem;
 use crate::shard::partitions::admission::Refusal;
+use crate::shard::partitions::memory_budget::PartitionMemory;
 use crate::shard::pending::CallItem;
 use crate::shard::{PartitionState, PendingAppend, Shard};
 
@@ -34,7 +35,7 @@ impl QueuedAppend {
     fn check(
         &self,
         partition: &mut Partition<PendingAppend>,
-        producers: &StateBudget,
+        memory: &PartitionMemory,
         now: Clock,
     ) -> Result<(), AppendError> {
         if partition.unrecoverable_tail.is_some() || partition.awaits_remote_end() {
@@ -51,10 +52,17 @@ impl QueuedAppend {
         {
             partition.producers.check_verified_batch(&header, verification)?;
         }
-        if !producers.has_room(Growth::FurtherPartition, 1)
-            && !matches!(self.origin, AppendOrigin::Coordinator { .. })
+        if !memory.producers.budget.has_room(Growth::Newcomer, 1)
+            && let Ok(header) = BatchHeader::parse(&self.item.records)
         {
-            partition.producers.check_known(&self.item.records, now.wall_ms)?;
+            let growth = match self.origin {
+                AppendOrigin::Client { .. } => memory.known_producers.growth(header.producer_id),
+                AppendOrigin::Transaction { .. } => Growth::FurtherPartition,
+                AppendOrigin::Coordinator { .. } => return Ok(()),
+            };
+            if !memory.producers.budget.has_room(growth, 1) {
+                partition.producers.check_known(&header, now.wall_ms)?;
+            }
         }
         Ok(())
     }
@@ -144,7 +152,7 @@ impl Shard {
             Some(_) => return Some(Err(AppendError::Storage)),
             None => return Some(Err(AppendError::NotLeader)),
         };
-        if let Err(error) = append.check(partition, &self.memory.producers.budget, now) {
+        if let Err(error) = append.check(partition, &self.memory, now) {
             return Some(Err(error));
         }
         let records = &append.item.records;

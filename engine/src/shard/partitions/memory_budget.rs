@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use millrace_base::limits::{MEMORY_RECLAIM_FLUSHES, MEMORY_RECLAIM_FLUSHES_MAX, TAIL_CACHE_BYTES};
-use millrace_coordinators::coordinator::budget::{Charge, StateBudget};
+use millrace_coordinators::coordinator::budget::{Charge, KnownProducers, ProducerBudget};
 use millrace_formats::types::{Nanos, TopicPartition};
 
 use crate::partition::Partition;
@@ -20,14 +20,23 @@ pub(in crate::shard) struct PartitionMemory {
     /// Partitions that may have records in memory which are also in their segments.
     cached: BTreeSet<TopicPartition>,
     pub producers: Charge,
+    pub known_producers: KnownProducers,
     /// The indexes of open segments, as of the last look at them. Bytes.
     pub(super) index_bytes: usize,
 }
 
 impl PartitionMemory {
-    pub fn new(producers: StateBudget) -> Self {
-        let producers = Charge::new(producers);
-        Self { bytes: 0, limit: None, cached: BTreeSet::new(), producers, index_bytes: 0 }
+    pub fn new(budget: &ProducerBudget) -> Self {
+        let (producers, known_producers) =
+            (Charge::new(budget.producers.clone()), budget.known.clone());
+        Self {
+            bytes: 0,
+            limit: None,
+            cached: BTreeSet::new(),
+            producers,
+            known_producers,
+            index_bytes: 0,
+        }
     }
 
     /// The memory of tails.
@@ -43,6 +52,7 @@ impl PartitionMemory {
         if !partition.producers.is_empty() {
             self.producers.set(self.producers.bytes() + partition.producers.memory_bytes());
             self.producers.mark_loaded();
+            partition.producers.iter().for_each(|(id, _)| self.known_producers.add(id));
         }
     }
 
@@ -67,6 +77,7 @@ impl PartitionMemory {
         if partition.producers.memory_bytes() != producers {
             self.producers
                 .set(self.producers.bytes() + partition.producers.memory_bytes() - producers);
+            self.known_producers.add(partition.producers.newest_id);
         }
         result
     }

@@ -313,7 +313,11 @@ fn known_ids_run_transactions_however_many_ids_the_log_has() {
     host.reload();
     assert_eq!(host.call(long("b")), Err(Full));
     assert_eq!(host.call(add(FIRST, &Vec::from_iter(0..100))), Ok(()));
-    assert_eq!(host.call(add(FIRST, &[100])), Err(Full), "partitions have a limit of their own");
+    assert_eq!(
+        host.call(add(FIRST, &[100])),
+        Err(ConcurrentTransactions),
+        "partitions have a limit of their own"
+    );
     assert_eq!(host.call(end(FIRST, true, 0)), Ok(FIRST));
     assert_eq!(host.call(add(FIRST, &[100])), Ok(()));
 }

@@ -17,6 +17,13 @@ pub(super) const SCRAM_MECHANISMS: [i8; 2] = [1, 2];
 /// entity.
 pub type QuotaEntity = BTreeMap<String, Option<String>>;
 
+pub(super) fn quota_entity(quota: &record::ClientQuota) -> QuotaEntity {
+    let part = |part: &record::QuotaEntityPart| {
+        (part.entity_type.to_string(), part.entity_name.as_ref().map(ToString::to_string))
+    };
+    quota.entity.iter().map(part).collect()
+}
+
 /// All client quotas.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Quotas {
@@ -27,10 +34,7 @@ pub struct Quotas {
 impl Quotas {
     /// Sets or removes a quota.
     pub fn apply(&mut self, quota: &record::ClientQuota) {
-        let part = |part: &record::QuotaEntityPart| {
-            (part.entity_type.to_string(), part.entity_name.as_ref().map(ToString::to_string))
-        };
-        let entity: QuotaEntity = quota.entity.iter().map(part).collect();
+        let entity = quota_entity(quota);
         let mut limits = self.entities.get(&entity).cloned().unwrap_or_default();
         if quota.remove {
             limits.remove(quota.key.as_str());

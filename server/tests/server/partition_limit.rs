@@ -2,6 +2,10 @@
 
 use millrace::protocol::ErrorCode;
 use millrace::protocol::messages::DeleteTopicsRequest;
+use millrace::protocol::messages::alter_client_quotas::{
+    AlterClientQuotasRequest, AlterClientQuotasRequestEntry, AlterClientQuotasRequestOp,
+};
+use millrace::protocol::messages::describe_client_quotas::ClientQuotaEntity;
 
 use crate::broker::{Broker, unused_port, wait_until};
 use crate::controllers::{settings, texts, topics};
@@ -70,4 +74,33 @@ fn new_partitions_avoid_a_broker_that_is_full() {
     });
     wait_until(|| create("b", 4, 1) == 0);
     assert_eq!(create("c", 1, 2), ErrorCode::PolicyViolation.code(), "it would be in one rack");
+}
+
+#[test]
+fn quotas_beyond_the_memory_of_a_broker_are_refused_but_can_change_and_go() {
+    let broker = Broker::start("limited-quotas", &["millrace.partitions.max=100"]);
+    let alter = |users: std::ops::Range<u32>, value, remove| {
+        let entry = |user: u32| AlterClientQuotasRequestEntry {
+            entity: vec![ClientQuotaEntity {
+                entity_type: "user".into(),
+                entity_name: Some(user.to_string().into()),
+            }],
+            ops: vec![AlterClientQuotasRequestOp {
+                key: "producer_byte_rate".into(),
+                value,
+                remove,
+            }],
+        };
+        let request =
+            AlterClientQuotasRequest { entries: users.map(entry).collect(), validate_only: false };
+        broker.connect().call(&request, 1).entries.iter().map(|it| it.error_code).max().unwrap()
+    };
+    for first in (0..20_000).step_by(5_000) {
+        assert_eq!(alter(first..first + 5_000, 1e6, false), 0);
+    }
+    assert_eq!(alter(20_000..20_001, 1e6, false), ErrorCode::PolicyViolation.code());
+    assert_eq!(
+        [alter(0..1, 2e6, false), alter(0..1, 0.0, true), alter(20_000..20_001, 1e6, false)],
+        [0; 3]
+    );
 }

@@ -11,6 +11,7 @@
 //! replies are sent in order. If a write fails, the controller is ahead of its log and must be
 //! dropped.
 
+mod access_limit;
 pub mod acls;
 mod alter_configs;
 mod assignment;
@@ -194,6 +195,7 @@ impl Controller {
         random: Random<'_>,
     ) -> ControllerResult {
         let mut batch = WriteBatch::new(&self.image, self.next_offset);
+        batch.access_entries_max = self.access_entries_max(&call);
         let validate_only = call.is_validate_only();
         let reply = self.decide(&mut batch, now_ms, call, random);
         if validate_only {

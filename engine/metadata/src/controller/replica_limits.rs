@@ -127,7 +127,7 @@ impl Controller {
         })
     }
 
-    fn replicas_max(&self, image: &MetadataImage, broker: NodeId) -> Option<usize> {
+    pub(super) fn replicas_max(&self, image: &MetadataImage, broker: NodeId) -> Option<usize> {
         if self.is_embedded {
             return self.broker_config.replicas_max();
         }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use millrace_formats::types::{Offset, TopicPartition};
 
 use super::error::ControllerError;
-use super::{CALL_BYTES_MAX, CALL_RECORDS_MAX};
+use super::{CALL_BYTES_MAX, CALL_RECORDS_MAX, access_limit};
 use crate::image::MetadataImage;
 use crate::image_builder::ImageBuilder;
 use crate::record::MetadataRecord;
@@ -15,6 +15,7 @@ pub(super) struct WriteBatch {
     values: Vec<Bytes>,
     bytes: usize,
     unclean_elections: Vec<TopicPartition>,
+    pub(super) access_entries_max: Option<usize>,
 }
 
 impl WriteBatch {
@@ -25,6 +26,7 @@ impl WriteBatch {
             values: Vec::new(),
             bytes: 0,
             unclean_elections: Vec::new(),
+            access_entries_max: None,
         }
     }
 
@@ -41,8 +43,11 @@ impl WriteBatch {
     /// Adds the records for one item of the call, or none of them.
     ///
     /// # Errors
-    /// [`ControllerError::PolicyViolation`] if the batch would be too large.
+    /// [`ControllerError::PolicyViolation`] if the batch would be too large, or the brokers have no memory for it.
     pub(super) fn push(&mut self, records: Vec<MetadataRecord>) -> Result<(), ControllerError> {
+        if let Some(limit) = self.access_entries_max {
+            access_limit::check(self.image(), &records, limit)?;
+        }
         let values = self.encode(&records);
         let bytes: usize = values.iter().map(Bytes::len).sum();
         if self.values.len() + values.len() > CALL_RECORDS_MAX

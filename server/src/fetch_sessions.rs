@@ -35,6 +35,8 @@ pub(crate) const fn is_full_fetch(request: &FetchRequest) -> bool {
 /// The partitions that the sessions of consumers may cache, for each shard of the broker, and the same for followers. Beyond that, fetches
 /// get no session, which the protocol always allows.
 const PARTITIONS_MAX: usize = 200_000;
+/// The memory of a cached partition, with the lists of the fetch that waits for it. Bytes.
+pub(crate) const PARTITION_BYTES: usize = 400;
 
 /// A topic, identified as in the version of the request.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -303,12 +305,13 @@ impl FetchSessions {
     }
 
     /// Creates an empty cache for up to `sessions_max` sessions of consumers. Followers have slots of their own, and as many for each
-    /// shard, because each shard of another broker needs a session.
+    /// shard, because each shard of another broker needs a session. Consumers get at most half of `millrace.list.memory.bytes`.
     #[must_use]
-    pub fn new(sessions_max: u32, shards: ShardId) -> Arc<Self> {
+    pub fn new(sessions_max: u32, shards: ShardId, list_bytes: usize) -> Arc<Self> {
         let (sessions_max, shards) = (sessions_max as usize, usize::from(shards.max(1)));
+        let partitions_max = (PARTITIONS_MAX * shards).min(list_bytes / 2 / PARTITION_BYTES);
         Arc::new(Self {
-            consumers: Cache::new(sessions_max, PARTITIONS_MAX * shards),
+            consumers: Cache::new(sessions_max, partitions_max),
             followers: Cache::new(sessions_max * shards, PARTITIONS_MAX * shards),
         })
     }

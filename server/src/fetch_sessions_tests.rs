@@ -80,7 +80,7 @@ fn begin_as(replica_id: i32, sessions: &FetchSessions, now: Nanos, wanted: &[i32
 
 #[test]
 fn incremental_responses_contain_only_changes() {
-    let sessions = FetchSessions::new(10, 1);
+    let sessions = FetchSessions::new(10, 1, usize::MAX);
     let id = begin(&sessions, NOW, &[0, 1, 2]);
     assert!(id > 0);
     let round = |epoch, parts: &[FetchedPartition]| {
@@ -109,7 +109,7 @@ fn incremental_responses_contain_only_changes() {
 
 #[test]
 fn incremental_requests_add_and_remove_partitions() {
-    let sessions = FetchSessions::new(10, 1);
+    let sessions = FetchSessions::new(10, 1, usize::MAX);
     let id = begin(&sessions, NOW, &[0, 1]);
     let mut add = request(id, 1, &[2]);
     let (topic_id, partitions_) = (Uuid(7), vec![0]);
@@ -134,7 +134,7 @@ fn incremental_requests_add_and_remove_partitions() {
 
 #[test]
 fn mismatched_requests_are_rejected() {
-    let sessions = FetchSessions::new(10, 1);
+    let sessions = FetchSessions::new(10, 1, usize::MAX);
     let id = begin(&sessions, NOW, &[0]);
     let open = |version, id, epoch| {
         sessions.open_as(NOW, &USER, version, &request(id, epoch, &[])).map(|_| ()).unwrap_err()
@@ -157,7 +157,7 @@ fn mismatched_requests_are_rejected() {
 
 #[test]
 fn sessions_are_evicted_by_age_and_size() {
-    let sessions = FetchSessions::new(2, 1);
+    let sessions = FetchSessions::new(2, 1, usize::MAX);
     let small = begin(&sessions, NOW, &[0]);
     let large = begin(&sessions, NOW, &[0, 1, 2]);
     assert_eq!(begin(&sessions, NOW, &[0, 1]), 0, "both sessions are recent");
@@ -174,12 +174,12 @@ fn sessions_are_evicted_by_age_and_size() {
     sessions.open_as(much_later, &USER, 18, &request(medium, 1, &[])).unwrap();
     assert!(begin(&sessions, much_later, &[0]) > 0);
     assert!(sessions.consumers.find(large).is_none(), "stale");
-    assert_eq!(begin(&FetchSessions::new(0, 1), NOW, &[0]), 0);
+    assert_eq!(begin(&FetchSessions::new(0, 1, usize::MAX), NOW, &[0]), 0);
 }
 
 #[test]
 fn a_fetch_is_superseded_by_the_next_one_and_by_a_new_session() {
-    let sessions = FetchSessions::new(10, 1);
+    let sessions = FetchSessions::new(10, 1, usize::MAX);
     for next_epoch in [2, 0] {
         let id = begin(&sessions, NOW, &[0]);
         let waiting = sessions.open_as(NOW, &USER, 18, &request(id, 1, &[])).unwrap();
@@ -191,7 +191,7 @@ fn a_fetch_is_superseded_by_the_next_one_and_by_a_new_session() {
 
 #[test]
 fn abandoned_sessions_make_room_for_others() {
-    let sessions = FetchSessions::new(10, 1);
+    let sessions = FetchSessions::new(10, 1, usize::MAX);
     let many: Vec<i32> = (0..i32::try_from(PARTITIONS_MAX).unwrap()).collect();
     assert!(begin(&sessions, NOW, &many) > 0);
     assert_eq!(begin(&sessions, NOW, &[0]), 0);
@@ -200,7 +200,7 @@ fn abandoned_sessions_make_room_for_others() {
 
 #[test]
 fn a_follower_reads_only_what_it_names_or_has_changed() {
-    let sessions = FetchSessions::new(10, 1);
+    let sessions = FetchSessions::new(10, 1, usize::MAX);
     let id = begin_as(2, &sessions, NOW, &[0, 1, 2, 3]);
     let at = |partition| TopicPartition { topic_id: Uuid(7), partition };
     let client = SessionClient {
@@ -216,7 +216,7 @@ fn a_follower_reads_only_what_it_names_or_has_changed() {
 
 #[test]
 fn consumers_cannot_take_the_sessions_of_followers() {
-    let sessions = FetchSessions::new(2, 31);
+    let sessions = FetchSessions::new(2, 31, usize::MAX);
     let count =
         |replica_id| (0..99).filter(|_| begin_as(replica_id, &sessions, NOW, &[0]) > 0).count();
     assert_eq!((count(-1), count(2)), (2, 62));
@@ -224,7 +224,7 @@ fn consumers_cannot_take_the_sessions_of_followers() {
 
 #[test]
 fn a_follower_that_is_behind_gets_its_partitions_in_turn() {
-    let sessions = FetchSessions::new(10, 1);
+    let sessions = FetchSessions::new(10, 1, usize::MAX);
     let id = begin_as(2, &sessions, NOW, &[0, 1, 2]);
     for (epoch, first) in [(1, 0), (2, 1), (3, 2), (4, 0)] {
         let request = FetchRequest { replica_id: 2, ..request(id, epoch, &[0, 1, 2]) };
@@ -238,7 +238,7 @@ fn a_follower_that_is_behind_gets_its_partitions_in_turn() {
 
 #[test]
 fn a_follower_gets_the_offsets_of_a_partition_that_it_names_again() {
-    let sessions = FetchSessions::new(10, 1);
+    let sessions = FetchSessions::new(10, 1, usize::MAX);
     let id = begin_as(2, &sessions, NOW, &[0, 1]);
     for (epoch, named) in [(1, &[][..]), (2, &[1][..]), (3, &[][..])] {
         let request = FetchRequest { replica_id: 2, ..request(id, epoch, named) };
@@ -253,7 +253,7 @@ fn a_follower_gets_the_offsets_of_a_partition_that_it_names_again() {
 
 #[test]
 fn another_user_can_neither_change_nor_close_a_session() {
-    let sessions = FetchSessions::new(10, 1);
+    let sessions = FetchSessions::new(10, 1, usize::MAX);
     let (id, other) = (begin(&sessions, NOW, &[0]), Str::from("mallory"));
     for epoch in [1, 2] {
         let error = sessions.open_as(NOW, &other, 18, &request(id, epoch, &[1])).unwrap_err();
@@ -261,4 +261,11 @@ fn another_user_can_neither_change_nor_close_a_session() {
     }
     sessions.open_as(NOW, &other, 18, &request(id, FINAL_EPOCH, &[])).unwrap();
     assert_eq!(partitions(&sessions.open_as(NOW, &USER, 18, &request(id, 1, &[])).unwrap()), [0]);
+}
+
+#[test]
+fn consumers_get_no_session_beyond_their_memory() {
+    let sessions = FetchSessions::new(10, 31, 6 * PARTITION_BYTES);
+    assert_ne!(begin(&sessions, NOW, &[0, 1]), 0);
+    assert_eq!(begin(&sessions, NOW, &[0, 1]), 0);
 }

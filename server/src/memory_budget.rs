@@ -55,6 +55,23 @@ impl FrameBudgets {
     }
 }
 
+/// Memory for long lists, which small requests can ask for. It is apart from that for records, so that neither waits for the other.
+#[derive(Debug)]
+pub struct ListMemory {
+    /// For large responses without records, until they are sent.
+    pub responses: MemoryBudget,
+    /// For fetches of many partitions without a session, while they wait for records.
+    pub fetches: MemoryBudget,
+}
+
+impl ListMemory {
+    /// Each budget gets a quarter of `millrace.list.memory.bytes`. The other half is for fetch sessions.
+    #[must_use]
+    pub fn new(bytes: usize) -> Self {
+        Self { responses: MemoryBudget::new(bytes / 4), fetches: MemoryBudget::new(bytes / 4) }
+    }
+}
+
 /// Memory for fetched records until they are sent.
 #[derive(Debug)]
 pub struct ResponseMemory {

@@ -132,6 +132,9 @@ pub struct NetworkConfig {
     pub handshake_timeout_ms: u64,
     /// `max.connections`.
     pub connections_max: u32,
+    /// Whether that follows from the memory.
+    #[doc(hidden)]
+    pub is_connections_max_default: bool,
     /// `max.connections.per.ip`.
     pub connections_per_ip_max: u32,
     /// `max.connections.per.ip.overrides`, by address or host name.
@@ -345,9 +348,6 @@ impl BrokerConfig {
         let cordoned = cordoned_log_dirs(&settings, &log_dirs, problems);
 
         let s = &settings;
-        // Kafka's defaults would slow down fetches, and make clients retry if many connect at once.
-        let if_set =
-            |name| s.limit(name).filter(|_| s.is_explicit(name)).map(|_| s.count_u32(name));
         Some(Self {
             node_id: i32::try_from(s.count("node.id")).unwrap_or(i32::MAX),
             rack: s.text("broker.rack").filter(|rack| !rack.is_empty()).map(str::to_owned),
@@ -362,20 +362,7 @@ impl BrokerConfig {
             topic_policy: TopicPolicy::read(s, notices, problems),
             tiering: tiering::read(s, &mut topic_defaults, notices),
             topic_defaults: Arc::new(topic_defaults),
-            network: NetworkConfig {
-                request_bytes_max: usize::try_from(s.count("socket.request.max.bytes"))
-                    .unwrap_or(usize::MAX),
-                send_buffer_bytes: if_set("socket.send.buffer.bytes"),
-                receive_buffer_bytes: if_set("socket.receive.buffer.bytes"),
-                backlog: if_set("socket.listen.backlog.size").unwrap_or(LISTEN_BACKLOG),
-                idle_ms_max: s.limit("connections.max.idle.ms"),
-                handshake_timeout_ms: s.count("millrace.handshake.timeout.ms"),
-                connections_max: s.count_u32("max.connections"),
-                connections_per_ip_max: s.count_u32("max.connections.per.ip"),
-                connections_per_ip_overrides,
-                connection_rate_max: s.count_u32("max.connection.creation.rate"),
-                queued_bytes_max: s.limit("queued.max.request.bytes").filter(|bytes| *bytes > 0),
-            },
+            network: network(s, connections_per_ip_overrides),
             topics: topics_config(s),
             fetch: FetchConfig {
                 bytes_max: s.count_u32("fetch.max.bytes"),
@@ -440,6 +427,26 @@ impl BrokerConfig {
     pub fn replication_factor_for(&self, wanted: u32, brokers: usize) -> i16 {
         let brokers = u32::try_from(brokers).unwrap_or(u32::MAX).max(1);
         i16::try_from(wanted.clamp(1, brokers)).unwrap_or(i16::MAX)
+    }
+}
+
+fn network(s: &Settings, connections_per_ip_overrides: BTreeMap<String, u32>) -> NetworkConfig {
+    // Kafka's defaults would slow down fetches, and make clients retry if many connect at once.
+    let if_set = |name| s.limit(name).filter(|_| s.is_explicit(name)).map(|_| s.count_u32(name));
+    NetworkConfig {
+        request_bytes_max: usize::try_from(s.count("socket.request.max.bytes"))
+            .unwrap_or(usize::MAX),
+        send_buffer_bytes: if_set("socket.send.buffer.bytes"),
+        receive_buffer_bytes: if_set("socket.receive.buffer.bytes"),
+        backlog: if_set("socket.listen.backlog.size").unwrap_or(LISTEN_BACKLOG),
+        idle_ms_max: s.limit("connections.max.idle.ms"),
+        handshake_timeout_ms: s.count("millrace.handshake.timeout.ms"),
+        connections_max: s.count_u32("max.connections"),
+        is_connections_max_default: crate::quotas::is_connections_max_default(s),
+        connections_per_ip_max: s.count_u32("max.connections.per.ip"),
+        connections_per_ip_overrides,
+        connection_rate_max: s.count_u32("max.connection.creation.rate"),
+        queued_bytes_max: s.limit("queued.max.request.bytes").filter(|bytes| *bytes > 0),
     }
 }
 

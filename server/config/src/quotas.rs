@@ -55,6 +55,13 @@ pub fn listener_connections_max(settings: &Settings, listener: &str) -> Option<u
     listener_limit(settings, listener, CONNECTIONS)
 }
 
+pub(super) fn is_connections_max_default(settings: &Settings) -> bool {
+    let overrides = settings.overrides();
+    let is_dynamic =
+        [&overrides.broker, &overrides.default].iter().any(|it| it.contains_key(CONNECTIONS));
+    !is_dynamic && !settings.is_explicit(CONNECTIONS)
+}
+
 /// The listener between brokers, if clients have another one. As in Kafka, the broker's limits of connections do not apply to it.
 #[must_use]
 pub fn protected_listener(config: &BrokerConfig) -> Option<&str> {

@@ -13,6 +13,7 @@ const MEMORY: &str = "millrace.memory.bytes";
 const READ_CACHE: &str = "millrace.read.cache.bytes";
 const GROUP_MEMORY: &str = "millrace.group.memory.bytes";
 const PRODUCER_MEMORY: &str = "millrace.producer.memory.bytes";
+const LIST_MEMORY: &str = "millrace.list.memory.bytes";
 const SOCKET_MEMORY: &str = "millrace.socket.memory.bytes";
 const CONNECTIONS: &str = "max.connections";
 const PARTITIONS: &str = "millrace.partitions.max";
@@ -34,7 +35,7 @@ const LIMIT_DIVISOR: u64 = 4;
 const DESCRIPTORS_PER_SHARD: u64 = 64;
 /// The least default for groups if the machine has room.
 const GROUP_BYTES_USUAL_MIN: u64 = 256 * MIB;
-/// By default, groups, producers and the buffers of sockets each get this part of the machine or of the memory limit.
+/// By default, groups, producers, lists and the buffers of sockets each get this part of the machine or of the memory limit.
 const STATE_DIVISOR: u64 = 16;
 /// By default, there is one partition for this much of the machine or of the memory limit, and it takes up to an eighth of that.
 const ROOM_PER_PARTITION: u64 = 48 * 1024;
@@ -138,7 +139,7 @@ impl ResourceLimits {
 
     fn fit_memory(self, config: &mut BrokerConfig) -> Option<Notice> {
         let taken = overhead_bytes(config) + state_bytes_max(self.memory_bytes);
-        // The last third is for what the allocator has not returned yet.
+        // The last third is for lists, and for what the allocator has not returned yet.
         let possible = (self.memory_bytes.saturating_sub(taken) / 3 * 2).max(MEMORY_BYTES_MIN);
         let (usual, shards) = (config.millrace.memory_bytes, u64::from(config.millrace.shards));
         let spare =
@@ -182,7 +183,7 @@ impl ResourceLimits {
         let groups = share.min(config.group_memory_bytes() as u64);
         // Outside of a container, the kernel limits all sockets together.
         let sockets = (room == self.memory_bytes).then_some((SOCKET_MEMORY, share));
-        let shares = [(GROUP_MEMORY, groups), (PRODUCER_MEMORY, share)];
+        let shares = [(GROUP_MEMORY, groups), (PRODUCER_MEMORY, share), (LIST_MEMORY, share)];
         for (name, bytes) in shares.into_iter().chain(sockets) {
             if config.settings.limit(name).is_none() {
                 config.settings.set_default(name, ConfigValue::Long(bytes.cast_signed()));
@@ -259,14 +260,23 @@ impl BrokerConfig {
     /// `millrace.producer.memory.bytes`, or no limit if the memory of the machine is unknown.
     #[doc(hidden)]
     pub fn producer_memory_bytes(&self) -> usize {
-        let bytes = self.settings.limit(PRODUCER_MEMORY).and_then(|it| it.try_into().ok());
-        bytes.unwrap_or(usize::MAX)
+        self.share_bytes(PRODUCER_MEMORY).unwrap_or(usize::MAX)
+    }
+
+    /// The same for `millrace.list.memory.bytes`.
+    #[doc(hidden)]
+    pub fn list_memory_bytes(&self) -> usize {
+        self.share_bytes(LIST_MEMORY).unwrap_or(usize::MAX)
+    }
+
+    fn share_bytes(&self, name: &str) -> Option<usize> {
+        self.settings.limit(name)?.try_into().ok()
     }
 
     /// `millrace.socket.memory.bytes`, if it is set or follows from the memory limit.
     #[doc(hidden)]
     pub fn socket_memory_bytes(&self) -> Option<usize> {
-        self.settings.limit(SOCKET_MEMORY)?.try_into().ok()
+        self.share_bytes(SOCKET_MEMORY)
     }
 
     /// `millrace.group.memory.bytes`, whose default follows `millrace.memory.bytes`.
@@ -373,6 +383,7 @@ mod tests {
             let counted = config.replicas_max().unwrap() + config.network.connections_max as usize;
             let state = counted * 6 * 1024
                 + (config.group_memory_bytes() + config.producer_memory_bytes()) / 2 * 3
+                + config.list_memory_bytes()
                 + config.socket_memory_bytes().unwrap();
             let all = state as u64 + config.millrace.memory_bytes + overhead_bytes(&config);
             assert!((memory_bytes / 10 * 7..=memory_bytes).contains(&all), "{cores} {mib}: {all}");

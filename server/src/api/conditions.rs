@@ -1,11 +1,12 @@
 //! The problems of this broker that no response of Kafka's protocol shows. `health` and the console ask for them with DescribeConfigs.
 
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 
 use millrace_engine::shard::call::GetStats;
 use millrace_engine::shard::stats::MemoryStats;
 
 use super::{Broker, mirrors, trends};
+use crate::net::listener::Acceptor;
 
 /// The threshold of the alerts `MillraceGroupMemoryAlmostFull` and `MillraceProducerMemoryAlmostFull`.
 const LIMIT_PERCENT_MAX: usize = 80;
@@ -31,7 +32,11 @@ pub(super) async fn describe(broker: &Rc<Broker>) -> String {
     let counts = counts.into_iter().filter(|(_, count)| *count > 0);
     let mut lines: Vec<_> = counts.map(|(name, count)| format!("{name}={count}")).collect();
     let config = &broker.config;
+    let acceptor = broker.acceptor.get().and_then(Weak::upgrade);
+    let connections = acceptor.and_then(|it| Some(it.downcast_ref::<Acceptor>()?.quotas.open()));
+    let connections_max = broker.current_config().network.connections_max;
     for (name, used, limit) in [
+        ("connection-limit", connections.unwrap_or(0) as usize, connections_max as usize),
         ("group-memory", memory.groups, config.group_memory_bytes()),
         ("producer-memory", memory.producers, config.producer_memory_bytes()),
         ("partition-limit", partitions, config.replicas_max().unwrap_or(usize::MAX)),

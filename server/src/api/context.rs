@@ -38,7 +38,7 @@ use crate::controller::QuorumController;
 use crate::fetch_sessions::FetchSessions;
 use crate::frame_buffers::FrameBuffers;
 use crate::limits::{BROKER_REQUEST_RESERVE_BYTES, RESPONSE_MEMORY_DIVISOR};
-use crate::memory_budget::{FrameBudgets, MemoryBudget, ResponseMemory};
+use crate::memory_budget::{FrameBudgets, ListMemory, MemoryBudget, ResponseMemory};
 use crate::metrics::{Counters, Metrics};
 use crate::pacer::Pacer;
 use crate::protocol::RequestHeader;
@@ -101,6 +101,8 @@ pub struct Broker {
     pub(crate) request_memory: MemoryBudget,
     /// The memory budget for fetched records.
     pub response_memory: ResponseMemory,
+    /// For long lists of topics, partitions and the like.
+    pub list_memory: ListMemory,
     /// The throttle of what followers fetch.
     pub leader_throttle: ReplicationThrottle,
 }
@@ -157,7 +159,11 @@ impl Broker {
                 config.millrace.is_pacing_fixed,
             )),
             stages: RefCell::default(),
-            fetch_sessions: FetchSessions::new(config.fetch.sessions_max, client.shards().max(1)),
+            fetch_sessions: FetchSessions::new(
+                config.fetch.sessions_max,
+                client.shards(),
+                config.list_memory_bytes(),
+            ),
             fetch_lists: SpareLists::default(),
             produce_messages: SpareMessages::default(),
             producer_ids: RefCell::default(),
@@ -170,6 +176,7 @@ impl Broker {
             tiering: HostedTiering::default(),
             transaction_requests: TransactionRequests::default(),
             request_memory: MemoryBudget::new(0),
+            list_memory: ListMemory::new(config.list_memory_bytes()),
             response_memory: ResponseMemory::new(
                 usize::try_from(response_bytes).unwrap_or(usize::MAX),
                 has_followers,

@@ -40,8 +40,10 @@ use super::{
 use crate::error_mapping::ToErrorCode;
 use crate::fetch_reader::{Bounds, FetchReader, PartitionRead, ReadResults};
 use crate::fetch_sessions::{
-    FetchContext, FetchPartition, FetchedPartition, SessionClient, TopicKey, is_follower,
+    FetchContext, FetchPartition, FetchedPartition, PARTITION_BYTES, SessionClient, TopicKey,
+    is_follower, is_full_fetch,
 };
+use crate::limits::UNCOUNTED_PARTITIONS_MAX;
 use crate::memory_budget::Reservation;
 use crate::metrics::{Metrics, SentRecords};
 use crate::protocol::ErrorCode;
@@ -122,6 +124,10 @@ fn outcome(
     }
 }
 
+fn named_partitions(request: &FetchRequest) -> usize {
+    request.topics.iter().map(|topic| topic.partitions.len()).sum()
+}
+
 /// Estimates the size of a response without the records that it only refers to.
 fn copied_bytes(response: &FetchResponse) -> usize {
     let mut bytes = 0;
@@ -149,6 +155,14 @@ async fn handle(
 ) -> Result<FetchTimes, FetchResponse> {
     let (env, version) = (ctx.client.env(), meta.version());
     let (begun, FetchLists { request, wanted, .. }) = (env.now(), &mut *lists);
+    let _list_memory = match named_partitions(request) {
+        count if count > UNCOUNTED_PARTITIONS_MAX && is_full_fetch(request) => {
+            let mut memory = ctx.list_memory.fetches.reservation();
+            Box::pin(memory.reserve(count * PARTITION_BYTES)).await;
+            Some(memory)
+        }
+        _ => None,
+    };
     let opened = ctx.fetch_sessions.open(
         begun,
         session_client(meta),

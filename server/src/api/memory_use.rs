@@ -6,6 +6,7 @@ use millrace_engine::shard::call::GetStats;
 use millrace_engine::shard::stats::{MemoryStats, ShardStats};
 
 use super::{Broker, on_shard};
+use crate::fetch_sessions::PARTITION_BYTES;
 use crate::memory_budget::{FrameBudgets, MemoryBudget};
 
 /// What an idle connection without TLS takes in the process. Bytes.
@@ -18,6 +19,8 @@ pub struct ShardMemory {
     read_cache: usize,
     /// Of all shards.
     requests: usize,
+    /// The same.
+    lists: usize,
     connections: usize,
 }
 
@@ -31,17 +34,21 @@ impl ShardMemory {
             engine: stats.memory,
             read_cache: stats.read_cache_bytes,
             requests: budgets.into_iter().map(MemoryBudget::used).sum(),
+            lists: broker.fetch_sessions.counts()[1] * PARTITION_BYTES
+                + broker.list_memory.responses.used()
+                + broker.list_memory.fetches.used(),
             connections: open as usize * CONNECTION_BYTES,
         }
     }
 }
 
 /// Adds up the shards. The read cache comes last, and is the only use that the kernel can take back.
-pub(crate) fn by_use(shards: &[ShardMemory]) -> [(&'static str, usize); 9] {
+pub(crate) fn by_use(shards: &[ShardMemory]) -> [(&'static str, usize); 10] {
     let sum = |get: fn(&ShardMemory) -> usize| shards.iter().map(get).sum();
     let shared = |get: fn(&ShardMemory) -> usize| shards.iter().map(get).max().unwrap_or(0);
     [
         ("requests", shared(|it| it.requests)),
+        ("lists", shared(|it| it.lists)),
         ("records", sum(|it| it.engine.records)),
         ("spare", sum(|it| it.engine.spare)),
         ("indexes", sum(|it| it.engine.indexes)),

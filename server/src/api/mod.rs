@@ -86,6 +86,7 @@ mod list_groups;
 mod list_offsets;
 mod list_partition_reassignments;
 mod list_transactions;
+mod listings;
 mod loggers;
 pub(crate) mod memory_use;
 mod metadata;
@@ -154,7 +155,7 @@ pub enum Outcome {
     Produced(Frame, ProduceTrace),
     /// The response to a Fetch request. The reservation covers its records until they have been sent.
     Fetched(Frame, FetchTrace, Reservation),
-    /// The same for a ShareFetch request.
+    /// The same for a ShareFetch request, or for a long list.
     Acquired(Frame, Reservation),
     /// The client does not expect a response: Produce with `acks=0`.
     NoResponse,
@@ -238,6 +239,9 @@ pub enum RequestError {
         "{0} logged in before the controller had the cluster's credentials, and has to log in again"
     )]
     OutdatedLogin(String),
+    /// Only brokers and admin tools may exceed the default limit of connections.
+    #[error("max.connections reached (raise it, or add memory)")]
+    TooManyConnections,
     /// A forwarded request has reached a controller that is not the active one. Its envelope reports that.
     #[error("this is not the active controller")]
     NotController,
@@ -281,6 +285,9 @@ pub fn dispatch(
         }
         Err(error) => return Err(error.into()),
     };
+    if peer.is_on_reserve.get() {
+        peer.claim_reserve(header.client_id.as_deref().unwrap_or_default())?;
+    }
     if peer.stage.get() == Stage::Tokens && !Stage::Tokens.allows(header.api) {
         return Ok(sasl::interrupt(node.clone(), Rc::clone(peer), header));
     }
@@ -325,6 +332,7 @@ fn forward_or_handle(
                 .or_else(|error| streams_group_heartbeat::refuse_huge(broker, context, error))
         }
         ApiKey::MillraceMirror => tables::start_unlisted(broker, context, reader),
+        api if listings::is_listing(api) => listings::start(broker, context, reader),
         _ => start_on_broker(broker, context, reader),
     });
     Ok(timer.measure(handled?))

@@ -7,8 +7,9 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use millrace_formats::codec::Str;
-use millrace_formats::types::{Nanos, ShardId};
+use millrace_formats::types::{Nanos, NodeId, ShardId};
 
+use super::RequestError;
 use super::activity::ConnectionActivity;
 use super::authorization::Grants;
 use super::fetch::FollowerSubscription;
@@ -47,6 +48,8 @@ pub struct Peer {
     pub listener: Rc<str>,
     /// Whether the client has received at least one response with records, and all bytes of it.
     pub is_reading: Cell<bool>,
+    /// Whether the connection exceeds the default of `max.connections`, and is not known to be that of a broker.
+    pub is_on_reserve: Cell<bool>,
     /// Its Produce requests that wait for the coordinator of a transaction.
     pub waiting_produces: WaitingProduces,
     /// Whether a broker has sent the request of this client to the controller.
@@ -117,6 +120,16 @@ impl From<PeerIdentity> for Peer {
 }
 
 impl Peer {
+    /// Lets a broker keep its connection from the reserve, and an admin tool use it for a while. The id is not verified, because a
+    /// client that pretends only gets what it would get below the limit.
+    #[cold]
+    pub(super) fn claim_reserve(&self, client_id: &str) -> Result<(), RequestError> {
+        let is_broker = client_id.starts_with("broker-") || client_id.parse::<NodeId>().is_ok();
+        let is_tool = ["adminclient-", "millrace-"].iter().any(|it| client_id.starts_with(it));
+        self.is_on_reserve.set(!is_broker);
+        if is_broker || is_tool { Ok(()) } else { Err(RequestError::TooManyConnections) }
+    }
+
     /// A new client. `principal` is the one that the transport has established, or `None` if the client has to authenticate with SASL.
     #[must_use]
     pub fn new(
@@ -129,6 +142,7 @@ impl Peer {
             address,
             listener,
             is_reading: Cell::new(false),
+            is_on_reserve: Cell::new(false),
             is_of_console: false,
             waiting_produces: WaitingProduces::default(),
             principal: principal.map_or_else(OnceCell::new, OnceCell::from),

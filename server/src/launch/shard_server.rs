@@ -84,7 +84,11 @@ impl ServerTemplate {
             limits: Arc::new(ConnectionLimits::resolve(&config.network)),
             budgets: SharedBudgets::default(),
             follower_budgets: (0..shards).map(|_| SharedBudgets::default()).collect(),
-            fetch_sessions: FetchSessions::new(config.fetch.sessions_max, shards),
+            fetch_sessions: FetchSessions::new(
+                config.fetch.sessions_max,
+                shards,
+                config.list_memory_bytes(),
+            ),
             addresses: Arc::new(addresses),
             admin_queue: Arc::new(AdminQueue::new(shards)),
             counters: (0..shards).map(Counters::new).collect(),
@@ -213,9 +217,9 @@ fn share_memory(
     shared: &SharedBudgets,
     by_log_dir: &[SharedBudgets],
 ) -> MemoryBudget {
-    let Broker { node, response_memory, .. } = broker;
+    let Broker { node, response_memory, list_memory, .. } = broker;
     let mut requests = MemoryBudget::new(node.frame_budgets.main_bytes);
-    let mut budgets = vec![&mut requests];
+    let mut budgets = vec![&mut requests, &mut list_memory.responses, &mut list_memory.fetches];
     budgets.extend(node.frame_budgets.budgets());
     let log_dirs = node.client.log_dirs();
     let (consumers, followers) = response_memory.budgets(log_dirs.count());

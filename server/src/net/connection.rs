@@ -23,8 +23,8 @@ use super::slow_sender::SenderWatch;
 use super::socket_memory::BufferGrants;
 use crate::api::{self, Broker, Peer, Service, activity};
 use crate::limits::{
-    ACK_POLL_INTERVAL_MS, DIRECT_RECEIVE_BYTES, SEND_BYTES, STALL_CHECK_INTERVAL_MS,
-    STALL_PROGRESS_BYTES_MIN, STALL_TIMEOUT_MS,
+    ACK_POLL_INTERVAL_MS, DIRECT_RECEIVE_BYTES, RESERVE_CONNECTION_MS, SEND_BYTES,
+    STALL_CHECK_INTERVAL_MS, STALL_PROGRESS_BYTES_MIN, STALL_TIMEOUT_MS,
 };
 use crate::memory_budget::{MemoryBudget, Reservation, ResponseMemory};
 use crate::metrics::AuthenticationResult;
@@ -391,8 +391,14 @@ impl<S: StreamSocket> Connection<S> {
     }
 
     /// Returns when no byte has been received or sent for `connections.max.idle.ms`. Time during which the
-    /// client waits for a response or is paused does not count.
+    /// client waits for a response or is paused does not count. A connection from the reserve ends sooner.
     async fn watch_idleness(&self) -> CloseReason {
+        if self.peer.is_on_reserve.get() {
+            self.node.client.env().sleep_until(self.now().plus_ms(RESERVE_CONNECTION_MS)).await;
+            if self.peer.is_on_reserve.get() {
+                return api::RequestError::TooManyConnections.into();
+            }
+        }
         let Some(idle_ms) = self.node.config.network.idle_ms_max else {
             return std::future::pending().await;
         };

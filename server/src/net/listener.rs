@@ -28,7 +28,9 @@ use super::disconnect::{CloseReason, log_disconnect};
 use super::socket_memory::{BufferGrants, SocketMemory};
 use super::tls::TlsListener;
 use crate::api::{Peer, Principal, Service};
-use crate::limits::{ACCEPT_PAUSE_MS, BROKER_DESCRIPTORS_DIVISOR, BROKER_DESCRIPTORS_MAX};
+use crate::limits::{
+    ACCEPT_PAUSE_MS, BROKER_DESCRIPTORS_DIVISOR, BROKER_DESCRIPTORS_MAX, CONNECTION_RESERVE_DIVISOR,
+};
 use crate::memory_budget::MemoryBudget;
 
 /// Counts the connections of all shards, in total, per listener and per IP address, and enforces their limits.
@@ -49,6 +51,8 @@ pub struct ConnectionQuotas {
 #[derive(Debug)]
 pub struct ConnectionLimits {
     total: u32,
+    /// Further connections for brokers and admin tools, which a limit that nobody has configured must not lock out.
+    reserve: u32,
     per_ip: u32,
     overrides: BTreeMap<IpAddr, u32>,
 }
@@ -60,6 +64,8 @@ impl ConnectionLimits {
         let overrides = network.connections_per_ip_overrides.iter();
         Self {
             total: network.connections_max,
+            reserve: u32::from(network.is_connections_max_default) * network.connections_max
+                / CONNECTION_RESERVE_DIVISOR,
             per_ip: network.connections_per_ip_max,
             overrides: overrides
                 .flat_map(|(host, max)| resolve_host(host).into_iter().map(|ip| (ip, *max)))
@@ -129,11 +135,23 @@ impl ConnectionQuotas {
             }
             None => 0,
         };
-        limits.total.min(self.descriptors_max - reserve)
+        limits.total.saturating_add(limits.reserve).min(self.descriptors_max - reserve)
+    }
+
+    /// Whether the connection that was counted last belongs to the reserve.
+    fn is_on_reserve(&self, limits: &ConnectionLimits, listener: &str) -> bool {
+        limits.reserve > 0
+            && self.open() > limits.total
+            && self.protected_listener.as_deref() != Some(listener)
+    }
+
+    /// The connections of all shards.
+    pub fn open(&self) -> u32 {
+        self.total.load(Ordering::Relaxed)
     }
 
     fn is_full(&self, limits: &ConnectionLimits, listener: &str) -> bool {
-        self.total.load(Ordering::Relaxed) >= self.total_max(limits, listener)
+        self.open() >= self.total_max(limits, listener)
     }
 
     fn bucket(&self, address: IpAddr) -> Option<&AtomicU32> {
@@ -360,11 +378,13 @@ impl Acceptor {
             return;
         }
         self.node.metrics.connection_opened(listener);
+        let is_on_reserve = self.quotas.is_on_reserve(limits, listener);
         let (acceptor, listener) = (Rc::clone(self), Rc::clone(listener));
         let has_sasl = self.node.config.sasl.listeners.contains_key(&*listener);
         let buffers = BufferGrants::new(self.quotas.socket_memory.as_ref(), &self.node.config);
         let state = move |principal| {
             let peer = Rc::new(Peer::new(address, listener, principal));
+            peer.is_on_reserve.set(is_on_reserve);
             Established { peer, permit, buffers, received: BytesMut::new() }
         };
         let env = self.node.client.env();

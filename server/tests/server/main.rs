@@ -12,6 +12,7 @@ mod controller_listener;
 mod controllers;
 mod fetch_counts;
 mod groups;
+mod list_limit;
 mod many_names;
 mod memory;
 mod partition_limit;

@@ -102,6 +102,12 @@ fn add(broker: NodeId, line: &str, report: &mut Report) {
             "brokers have almost as many partitions as their memory allows",
             "delete unused topics, or add memory or brokers (docs/operate/sizing.md#partitions)",
         ),
+        "connection-limit" => (
+            Severity::Warning,
+            BROKERS,
+            "brokers have almost as many connections as they accept",
+            "close unused clients, add memory, or raise max.connections (docs/operate/sizing.md#the-state-of-clients)",
+        ),
         "frequent-elections" => (
             Severity::Warning,
             QUORUM,

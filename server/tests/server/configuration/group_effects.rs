@@ -48,6 +48,13 @@ pub const GROUPS: &[(&[&str], &[Test])] = &[
         )],
     ),
     (
+        &["millrace.list.memory.bytes"],
+        &[(
+            "server/tests/server/list_limit.rs",
+            "large_responses_wait_for_the_memory_of_a_stalled_reader",
+        )],
+    ),
+    (
         &["millrace.socket.memory.bytes"],
         &[("server/tests/server/socket_limit.rs", "stalled_readers_share_the_memory_for_sockets")],
     ),

@@ -1,0 +1,65 @@
+//! Bounds the memory of large responses to small requests, such as the metadata of all topics for a thousand slow clients.
+
+use std::rc::Rc;
+
+use millrace_formats::codec::Reader;
+
+use super::tables::start_on_broker;
+use super::{Broker, Outcome, RequestContext, RequestError, ResponseFuture};
+use crate::limits::DIRECT_RECEIVE_BYTES;
+use crate::protocol::ApiKey;
+
+/// Whether the size of the response follows the state of the broker, and the request can be handled twice.
+pub(super) const fn is_listing(api: ApiKey) -> bool {
+    use ApiKey as A;
+    matches!(
+        api,
+        A::Metadata
+            | A::DescribeTopicPartitions
+            | A::DescribeConfigs
+            | A::ListConfigResources
+            | A::DescribeLogDirs
+            | A::DescribeAcls
+            | A::DescribeClientQuotas
+            | A::DescribeUserScramCredentials
+            | A::DescribeProducers
+            | A::DescribeTransactions
+            | A::ListTransactions
+            | A::OffsetFetch
+            | A::ListGroups
+            | A::DescribeGroups
+            | A::ConsumerGroupDescribe
+            | A::ShareGroupDescribe
+            | A::StreamsGroupDescribe
+            | A::DescribeShareGroupOffsets
+    )
+}
+
+/// Only a response shows its size. One that gets no memory is dropped, and built again once its memory has been reserved.
+pub(super) fn start(
+    broker: Rc<Broker>,
+    context: RequestContext,
+    reader: Reader,
+) -> Result<ResponseFuture, RequestError> {
+    let mut response = start_on_broker(Rc::clone(&broker), context.clone(), reader.clone())?;
+    Ok(Box::pin(async move {
+        let mut memory = broker.list_memory.responses.reservation();
+        loop {
+            let bytes = match response.await {
+                Outcome::Response(frame) if frame.len >= DIRECT_RECEIVE_BYTES => {
+                    // A list that keeps growing must not wait again and again.
+                    if memory.bytes() > 0 || memory.try_resize(frame.len) {
+                        return Outcome::Acquired(frame, memory);
+                    }
+                    frame.len
+                }
+                outcome => return outcome,
+            };
+            memory.reserve(bytes).await;
+            response = match start_on_broker(Rc::clone(&broker), context.clone(), reader.clone()) {
+                Ok(response) => response,
+                Err(error) => return Outcome::Close(error),
+            };
+        }
+    }))
+}

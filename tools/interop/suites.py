@@ -48,6 +48,7 @@ LONG_PARTS = {
     "health": "health:|troubleshooting:|JMX metrics:",
     "tiering": "tiered ",
     "memory": "memory mix:",
+    "memory-emulated": "emulated memory mix:",
     "soak": "soak:",
     "kubernetes": "chart:|image:",
     # The checks of these parts compile earlier releases, or the project.

@@ -9,9 +9,12 @@ from pathlib import Path
 from typing import NamedTuple, Self
 
 import kafka_node
+import namespaces
 import provision
 from check import expect
 from client import run
+
+from target import LISTENING
 
 
 class Architecture(NamedTuple):
@@ -25,6 +28,7 @@ ARCHITECTURES = {"x86_64": Architecture("amd64", "-machine q35 -cpu max", "ttyS0
 PROCESSORS, NODES, NODE_MIB, SECTOR_BYTES = 16, 2, 3072, 4096
 MODULES = ("crc32c_generic", "xfs", "nvme", "virtio_pci", "virtio_net")
 COMMAND_SECONDS = 600
+ADDRESS, CGROUP = "10.0.2.15", "/sys/fs/cgroup/broker"
 # The first serial port has the kernel's messages, and a shell without prompts.
 INIT = f"""#!/bin/busybox sh
 set -e
@@ -32,7 +36,7 @@ set -e
 mkdir -p /proc /sys /dev /data
 mount -t proc proc /proc; mount -t sysfs sysfs /sys; mount -t devtmpfs dev /dev; mount -t cgroup2 cgroup /sys/fs/cgroup
 depmod; modprobe -a {" ".join(MODULES)}
-ip link set lo up; ip link set eth0 up; ip address add 10.0.2.15/24 dev eth0
+ip link set lo up; ip link set eth0 up; ip address add {ADDRESS}/24 dev eth0
 until [ -b /dev/nvme0n1 ]; do sleep 1; done
 mount -t xfs /dev/nvme0n1 /data
 echo user:x:1000:1000::/data:/bin/sh >/etc/passwd; chown user /data
@@ -71,23 +75,30 @@ def system(architecture: str) -> Path:
 class VirtualMachine:
     """Runs during a `with` statement, which ends without a shutdown. It can reach nothing, and `bootstrap` leads to its port 9092."""
 
-    def __init__(self, work: Path, architecture: str, programs: list[Path]) -> None:
-        self.work, self.architecture, self.system = work, architecture, system(architecture)
+    def __init__(self, work: Path, architecture: str, programs: list[Path], processors: int = PROCESSORS) -> None:
+        self.work, self.architecture, self.system, self.processors = work, architecture, system(architecture), processors
         self.bootstrap, self.log, self.numbers = f"127.0.0.1:{kafka_node.free_port()}", work / "console.log", itertools.count()
+        self.network = f"user,restrict=on,hostfwd=tcp:{self.bootstrap}-:9092"
         root = shutil.copytree(self.system / "root", work / "root", symlinks=True)
         run(["install", *programs, root / "bin"])
         run(["sh", "-c", "find . | cpio --create --format=newc --owner=0:0 >../initramfs"], cwd=root)
         run(["mkfs.xfs", "-s", f"size={SECTOR_BYTES}", "-d", f"file,name={work / 'disk'},size=64g"])
 
+    def connect_directly(self) -> None:
+        """Moves this process to a network with only the machine, at `ADDRESS`. QEMU's own forwarding is too slow for many connections."""
+        namespaces.enter_network()
+        run(["sh", "-ec", "ip tuntap add machine mode tap; ip address add 10.0.2.2/24 dev machine; ip link set machine up"])
+        self.bootstrap, self.network = f"{ADDRESS}:9092", "tap,ifname=machine,script=no,downscript=no"
+
     def command(self) -> list[str]:
-        kind, cores = ARCHITECTURES[self.architecture], PROCESSORS // NODES
+        kind, cores = ARCHITECTURES[self.architecture], self.processors // NODES
         nodes = " ".join(f"-object memory-backend-ram,id=memory{it},size={NODE_MIB}M "
                          f"-numa node,memdev=memory{it},cpus={it * cores}-{(it + 1) * cores - 1}" for it in range(NODES))
         line = f"""qemu-system-{self.architecture} {kind.flags} -accel tcg -nodefaults -display none -serial stdio -no-reboot
-            -smp {PROCESSORS},sockets={NODES},cores={cores} -m {NODES * NODE_MIB} {nodes} -initrd initramfs
+            -smp {self.processors},sockets={NODES},cores={cores} -m {NODES * NODE_MIB} {nodes} -initrd initramfs
             -drive file=disk,if=none,id=disk,format=raw,discard=unmap,detect-zeroes=unmap
             -device nvme,drive=disk,serial=1,logical_block_size={SECTOR_BYTES},physical_block_size={SECTOR_BYTES}
-            -netdev user,id=network,restrict=on,hostfwd=tcp:{self.bootstrap}-:9092 -device virtio-net-pci,netdev=network,romfile="""
+            -netdev {self.network},id=network -device virtio-net-pci,netdev=network,romfile="""
         return [*line.split(), "-kernel", str(self.system / "kernel"), "-append", f"console={kind.console} quiet panic=-1"]
 
     def __enter__(self) -> Self:
@@ -107,7 +118,8 @@ class VirtualMachine:
     def await_output(self, pattern: str) -> re.Match[str]:
         deadline = time.monotonic() + COMMAND_SECONDS
         while not (found := re.search(pattern, text := self.log.read_text(errors="replace"), re.DOTALL)):
-            expect(self.process.poll() is None and time.monotonic() < deadline, f"the console lacks `{pattern}`:\n{text[-3000:]}")
+            expect(self.process.poll() is None, f"QEMU has exited with {self.process.returncode}:\n{text[-3000:]}")
+            expect(time.monotonic() < deadline, f"the console lacks `{pattern}`:\n{text[-3000:]}")
             time.sleep(0.1)
         return found
 
@@ -118,3 +130,12 @@ class VirtualMachine:
         output, code = self.await_output(rf"<{number}>\n(.*)</{number}>(\d+)\n").groups()
         expect(code == "0", f"`{command}` has exited with {code}:\n{output[-3000:]}")
         return output.strip()
+
+    def start_broker(self, limit_mib: int, settings: dict[str, str]) -> str:
+        """As an ordinary user in a cgroup, with systemd's default limits. Returns the log, which is in /log. `$broker` is its process."""
+        self.run("echo +memory >/sys/fs/cgroup/cgroup.subtree_control")
+        self.run(f"mkdir -p {CGROUP} && echo {limit_mib}M >{CGROUP}/memory.max && ulimit -Hn 524288 && : >/log")
+        settings = {"listeners": "PLAINTEXT://:9092", "advertised.listeners": f"PLAINTEXT://{self.bootstrap}", **settings}
+        line = "exec millrace " + " ".join(f"--override {name}={value}" for name, value in settings.items())
+        self.run(f"(echo 0 >{CGROUP}/cgroup.procs && exec su - user -c '{line}') >/log 2>&1 & broker=$!")
+        return self.run(f"while kill -0 $broker && ! grep -q '{LISTENING}' /log; do sleep 1; done; cat /log; kill -0 $broker")

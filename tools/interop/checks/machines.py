@@ -8,24 +8,13 @@ import time
 from check import FRESH, SEED, Context, check, expect
 from virtual_machine import ARCHITECTURES, COMMAND_SECONDS, NODES, PROCESSORS, SECTOR_BYTES, VirtualMachine
 
-from target import LISTENING
-
 from . import confluent
 from .packages import HOURS, only_file, release_packages, unpack
 
 TOPIC, PARTITIONS, RECORDS = "orders", 30, 600
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
-CGROUP, LIMIT_MIB = "/sys/fs/cgroup/broker", 4096
+LIMIT_MIB = 4096
 HAS_NO_ERRORS = "! grep ' ERROR ' /log"
-
-
-def start_broker(machine: VirtualMachine) -> str:
-    """As an ordinary user in a cgroup, with systemd's default limits. Returns the log."""
-    machine.run("echo +memory >/sys/fs/cgroup/cgroup.subtree_control")
-    machine.run(f"mkdir -p {CGROUP} && echo {LIMIT_MIB}M >{CGROUP}/memory.max && ulimit -Hn 524288 && : >/log")
-    line = f"exec millrace --override listeners=PLAINTEXT://:9092 --override advertised.listeners=PLAINTEXT://{machine.bootstrap}"
-    machine.run(f"(echo 0 >{CGROUP}/cgroup.procs && exec su - user -c '{line}') >/log 2>&1 & broker=$!")
-    return machine.run(f"while kill -0 $broker && ! grep -q '{LISTENING}' /log; do sleep 1; done; cat /log; kill -0 $broker")
 
 
 def expect_platform(machine: VirtualMachine, log: str) -> None:
@@ -76,16 +65,16 @@ def survives_crashes(architecture: str, context: Context) -> None:
     prefix = unpack(only_file(release_packages(context, architecture), f"millrace-*-linux-{architecture}.tar.gz"), context.work)
     machine = VirtualMachine(context.work, architecture, [prefix / "bin/millrace", prefix / "bin/millrace-tools"])
     with machine:
-        expect_platform(machine, start_broker(machine))
+        expect_platform(machine, machine.start_broker(LIMIT_MIB, {}))
         confluent.create(machine, TOPIC, PARTITIONS)
         writer = Writer(machine)
         writer.send()
         machine.run(f"kill -KILL $broker && ! wait $broker && {HAS_NO_ERRORS}")
-        expect_platform(machine, start_broker(machine))
+        expect_platform(machine, machine.start_broker(LIMIT_MIB, {}))
         writer.expect_all()
         writer.send()
     with machine:
-        start_broker(machine)
+        machine.start_broker(LIMIT_MIB, {})
         writer.expect_all()
         machine.run("kill $broker && wait $broker && millrace-tools verify /data/millrace-data")
         context.note(f"Linux {machine.run('uname -rm')}, {writer.sent} records")

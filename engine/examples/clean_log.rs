@@ -12,7 +12,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use millrace_engine::compaction::LastRecord;
-use millrace_engine::compaction::filter::{KeyCollector, RecordFilter, RetentionRules};
+use millrace_engine::compaction::filter::{
+    KeyCollector, LatestRecords, RecordFilter, RetentionRules,
+};
 use millrace_engine::compaction::offset_map::OffsetMap;
 use millrace_engine::compaction::transactions::{AbortedTransaction, Transactions};
 use millrace_engine::log::scan::{ScanRules, ScannedBatch, SegmentScanner};
@@ -69,7 +71,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     let now_ms = i64::try_from(collected.as_millis())?;
     let rules = RetentionRules { now_ms, delete_retention_ms: DAY_MS, producers: last_records };
     let transactions = Transactions::new(&aborted, 0);
-    let mut filter = RecordFilter::new(collector.into_map(), transactions, rules);
+    let mut filter =
+        RecordFilter::new(LatestRecords::Map(collector.into_keys()), transactions, rules);
     let (mut left, mut result) = (Vec::new(), Ok(None));
     for_each_batch(&logs, |batch| {
         if result.is_ok() {

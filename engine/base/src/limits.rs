@@ -200,6 +200,15 @@ pub const CLEANER_BACKOFF_MS_MIN: u64 = 10;
 /// While a log is cleaned, at most this part of the memory for recent records is used for deduplicating keys.
 pub const CLEANER_MEMORY_DIVISOR: usize = 4;
 
+/// Largest offset map in bytes. Only simulations have a limit apart from the cleaner's memory, so that few keys exceed the map.
+pub const OFFSET_MAP_BYTES_MAX: Limit<usize> = Limit::new(usize::MAX, 256);
+
+/// The cleaner sorts at most this many keys at a time, which takes about a second and cannot be cancelled.
+pub const SORTED_RUN_ENTRIES_MAX: Limit<usize> = Limit::new(32 * 1024 * 1024, 16);
+
+/// The sorted keys of a cleaning take at most this part of the free disk space.
+pub const SPILL_FREE_SPACE_DIVISOR: u64 = 2;
+
 /// Appends that wait for followers are checked at most this often for those that have timed out. Milliseconds.
 pub const APPEND_TIMEOUT_CHECK_MS: u64 = 100;
 

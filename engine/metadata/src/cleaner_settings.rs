@@ -3,7 +3,7 @@
 use millrace_base::limits::CLEANER_MEMORY_DIVISOR;
 use millrace_formats::types::ShardId;
 
-/// More cleanings run at once only if each gets this much memory for keys. A log with more keys is rewritten several times. Bytes.
+/// More cleanings run at once only if each gets this much memory for keys. A log with more keys needs a temporary file. Bytes.
 const PARALLEL_MAP_BYTES_MIN: usize = 32 << 20;
 
 /// Settings of the log cleaner.
@@ -56,7 +56,7 @@ impl CleanerLimits {
 /// Limits of the log cleaner.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct CleanerLimits {
-    /// `log.cleaner.dedupe.buffer.size`: memory for the offset map, in bytes. A small log uses less.
+    /// `log.cleaner.dedupe.buffer.size`: memory for the offset map or for sorting keys, in bytes. A small log uses less.
     pub dedupe_buffer_bytes: usize,
     /// `log.cleaner.io.buffer.load.factor`: how full the offset map may become.
     pub load_factor: f64,

@@ -12,9 +12,10 @@ use millrace_formats::record::records::{Record, RecordError};
 use millrace_formats::record::retain::{narrow_to_records, write_empty, write_retained};
 use millrace_formats::types::{Offset, ProducerId, TimestampMs};
 
-use super::LastRecord;
+use super::key_sorter::RecordBitmap;
 use super::offset_map::OffsetMap;
 use super::transactions::Transactions;
+use super::{KeyIndex, LastRecord};
 
 /// The size of the largest segment that Kafka can open.
 const SEGMENT_BYTES_MAX: i64 = i32::MAX as i64;
@@ -35,30 +36,31 @@ pub enum InvalidBatch {
     Recompress(#[from] RecompressError),
 }
 
-/// The first pass: adds the keys of the dirty part of a log to the offset map.
+/// The first pass: adds the keys of a log to an index.
 #[derive(Debug)]
-pub struct KeyCollector {
-    map: OffsetMap,
+pub struct KeyCollector<K> {
+    keys: K,
     transactions: Transactions,
-    first_dirty_offset: Offset,
+    start_offset: Offset,
     is_full: bool,
 }
 
-impl KeyCollector {
-    /// Starts a pass that ignores records before `first_dirty_offset`.
+impl<K: KeyIndex> KeyCollector<K> {
+    /// Starts a pass that ignores records before `start_offset`.
     #[must_use]
-    pub const fn new(
-        map: OffsetMap,
-        transactions: Transactions,
-        first_dirty_offset: Offset,
-    ) -> Self {
-        Self { map, transactions, first_dirty_offset, is_full: false }
+    pub const fn new(keys: K, transactions: Transactions, start_offset: Offset) -> Self {
+        Self { keys, transactions, start_offset, is_full: false }
     }
 
-    /// Whether the map is full, which ends the pass.
+    /// Whether the index is full, which ends the pass.
     #[must_use]
     pub const fn is_full(&self) -> bool {
         self.is_full
+    }
+
+    /// The index.
+    pub const fn keys(&mut self) -> &mut K {
+        &mut self.keys
     }
 
     /// The transactions at the position of the pass.
@@ -77,37 +79,56 @@ impl KeyCollector {
         if header.is_control() {
             let is_commit = EndTransactionMarker::from_batch(header, batch).map(|end| end.commit);
             self.transactions.is_marker_obsolete(header, is_commit);
-        } else if !self.transactions.is_aborted(header)
-            && header.next_offset() > self.first_dirty_offset
+        } else if !self.transactions.is_aborted(header) && header.next_offset() > self.start_offset
         {
             let decoded = RecordBatch::decode(header, batch, DECOMPRESSED_BYTES_MAX)?;
             for record in decoded.records() {
                 let record = record?;
                 let offset = record_offset(&decoded.header, &record);
                 if let Some(key) = record.key
-                    && offset >= self.first_dirty_offset
-                    && !self.map.insert(key, offset)
+                    && offset >= self.start_offset
+                    && !self.keys.insert(key, offset)
                 {
                     self.is_full = true;
                     return Ok(());
                 }
             }
         }
-        self.map.advance(header.last_offset());
+        self.keys.advance(header.last_offset());
         Ok(())
     }
 
     /// Notes the end of a segment, after which the next one begins at `next_offset`.
     pub fn finish_segment(&mut self, next_offset: Offset) {
         if !self.is_full {
-            self.map.advance(next_offset - 1);
+            self.keys.finish_segment(next_offset);
         }
     }
 
     /// Ends the pass.
     #[must_use]
-    pub fn into_map(self) -> OffsetMap {
-        self.map
+    pub fn into_keys(self) -> K {
+        self.keys
+    }
+}
+
+/// The result of the first pass: which records are the latest of their keys.
+#[derive(Debug)]
+pub enum LatestRecords {
+    /// They are looked up by their keys.
+    Map(OffsetMap),
+    /// They are known by their places in the log.
+    Bitmap(RecordBitmap),
+}
+
+impl LatestRecords {
+    /// The last offset that the first pass has covered. Records after it are kept.
+    #[must_use]
+    pub const fn latest_offset(&self) -> Offset {
+        match self {
+            Self::Map(map) => map.latest_offset(),
+            Self::Bitmap(bitmap) => bitmap.latest_offset(),
+        }
     }
 }
 
@@ -136,7 +157,7 @@ pub struct FilterStats {
 /// The second pass: decides what is kept of each batch, from the first one of the log on.
 #[derive(Debug)]
 pub struct RecordFilter {
-    map: OffsetMap,
+    latest: LatestRecords,
     transactions: Transactions,
     rules: RetentionRules,
     stats: FilterStats,
@@ -147,9 +168,9 @@ pub struct RecordFilter {
 impl RecordFilter {
     /// Starts a pass.
     #[must_use]
-    pub fn new(map: OffsetMap, transactions: Transactions, rules: RetentionRules) -> Self {
+    pub fn new(latest: LatestRecords, transactions: Transactions, rules: RetentionRules) -> Self {
         Self {
-            map,
+            latest,
             transactions,
             rules,
             stats: FilterStats::default(),
@@ -162,6 +183,16 @@ impl RecordFilter {
     pub fn begin_segment(&mut self, replaced_bytes: u64) {
         self.growth_bytes_left =
             (SEGMENT_BYTES_MAX - RESERVE_BYTES).saturating_sub_unsigned(replaced_bytes);
+    }
+
+    /// Whether both passes have found the same records up to the end of the segment before `next_offset`. If not, the result
+    /// must be discarded.
+    #[must_use]
+    pub fn is_in_step(&self, next_offset: Offset) -> bool {
+        match &self.latest {
+            LatestRecords::Map(_) => true,
+            LatestRecords::Bitmap(bitmap) => bitmap.is_in_step(next_offset),
+        }
     }
 
     /// What the pass has done so far.
@@ -248,13 +279,21 @@ impl RecordFilter {
         Ok(Some(written))
     }
 
-    fn is_kept(&self, header: &BatchHeader, record: &Record<'_>, is_horizon_over: bool) -> bool {
+    fn is_kept(
+        &mut self,
+        header: &BatchHeader,
+        record: &Record<'_>,
+        is_horizon_over: bool,
+    ) -> bool {
         let offset = record_offset(header, record);
-        if offset > self.map.latest_offset() {
+        if offset > self.latest.latest_offset() {
             return true;
         }
         let Some(key) = record.key else { return false };
-        let is_latest = self.map.get(key).is_none_or(|latest| offset >= latest);
+        let is_latest = match &mut self.latest {
+            LatestRecords::Map(map) => map.get(key).is_none_or(|latest| offset >= latest),
+            LatestRecords::Bitmap(bitmap) => bitmap.is_next_latest(),
+        };
         is_latest && (record.value.is_some() || !is_horizon_over)
     }
 

@@ -4,6 +4,8 @@ use std::hash::{DefaultHasher, Hasher};
 
 use millrace_formats::types::Offset;
 
+use super::KeyIndex;
+
 /// Size of an entry. It is the same as in Apache Kafka, so that maps of the same size hold the same number of keys.
 pub const ENTRY_BYTES: usize = 24;
 
@@ -41,22 +43,6 @@ impl OffsetMap {
         Self { entries: vec![[0; 3]; count], len: 0, len_max, seed, latest_offset }
     }
 
-    /// Sets the offset of a key. Returns false if the map is full.
-    #[must_use]
-    pub fn insert(&mut self, key: &[u8], offset: Offset) -> bool {
-        if self.len >= self.len_max {
-            return false;
-        }
-        let hash = self.hash(key);
-        let at = self.find(hash);
-        if let Some(entry) = self.entries.get_mut(at) {
-            self.len += usize::from(entry[2] == 0);
-            *entry = [hash[0], hash[1], offset as u64 + 1];
-        }
-        self.latest_offset = offset;
-        true
-    }
-
     /// The latest offset of a key, if the map has the key.
     #[must_use]
     pub fn get(&self, key: &[u8]) -> Option<Offset> {
@@ -68,11 +54,6 @@ impl OffsetMap {
     #[must_use]
     pub const fn latest_offset(&self) -> Offset {
         self.latest_offset
-    }
-
-    /// Notes that the map covers all records up to `offset`.
-    pub fn advance(&mut self, offset: Offset) {
-        self.latest_offset = self.latest_offset.max(offset);
     }
 
     /// The place of an entry, or the free one where it would be.
@@ -96,6 +77,26 @@ impl OffsetMap {
             hasher.write(key);
             hasher.finish()
         })
+    }
+}
+
+impl KeyIndex for OffsetMap {
+    fn insert(&mut self, key: &[u8], offset: Offset) -> bool {
+        if self.len >= self.len_max {
+            return false;
+        }
+        let hash = self.hash(key);
+        let at = self.find(hash);
+        if let Some(entry) = self.entries.get_mut(at) {
+            self.len += usize::from(entry[2] == 0);
+            *entry = [hash[0], hash[1], offset as u64 + 1];
+        }
+        self.latest_offset = offset;
+        true
+    }
+
+    fn advance(&mut self, offset: Offset) {
+        self.latest_offset = self.latest_offset.max(offset);
     }
 }
 

@@ -10,16 +10,19 @@ use millrace_formats::record::compression::CompressionType;
 use millrace_formats::record::control::{EndTransactionMarker, end_transaction_batch};
 use millrace_formats::record::recompress::recompress;
 use millrace_formats::types::{Offset, ProducerId};
+use proptest::collection::vec;
+use proptest::prelude::any;
 
-use super::LastRecord;
-use super::filter::{KeyCollector, RecordFilter, RetentionRules};
+use super::filter::{KeyCollector, LatestRecords, RecordFilter, RetentionRules};
+use super::key_sorter::{ENTRY_BYTES, KeySorter, SortLimits};
 use super::offset_map::OffsetMap;
 use super::transactions::{AbortedTransaction, Transactions};
+use super::{KeyIndex, LastRecord};
 
 const RETENTION_MS: i64 = 1_000;
 
 /// A log, and what the cleaner knows about it.
-#[derive(Default)]
+#[derive(Default, Clone)]
 struct Log {
     batches: Vec<Bytes>,
     producers: BTreeMap<ProducerId, LastRecord>,
@@ -52,15 +55,48 @@ impl Log {
 
     /// Cleans the whole log. Returns the latest delete horizon.
     fn clean(&mut self, now_ms: i64) -> Option<i64> {
-        let map = OffsetMap::new(1 << 16, 0.9, 1_000, 3, -1);
-        let mut keys = KeyCollector::new(map, Transactions::new(&self.aborted, 0), 0);
+        self.rewrite(self.map_keys(0), now_ms)
+    }
+
+    fn collect<K: KeyIndex>(&self, keys: K, start: Offset, mut on_batch: impl FnMut(&mut K)) -> K {
+        let mut collector = KeyCollector::new(keys, Transactions::new(&self.aborted, 0), start);
         for batch in &self.batches {
-            keys.add_batch(&BatchHeader::parse(batch).unwrap(), batch).unwrap();
+            collector.add_batch(&BatchHeader::parse(batch).unwrap(), batch).unwrap();
+            on_batch(collector.keys());
         }
+        collector.into_keys()
+    }
+
+    fn map_keys(&self, first_dirty_offset: Offset) -> LatestRecords {
+        let map = OffsetMap::new(1 << 16, 0.9, 1_000, 3, -1);
+        LatestRecords::Map(self.collect(map, first_dirty_offset, |_| {}))
+    }
+
+    fn sort_keys(&self, first_dirty_offset: Offset, memory_bytes: usize) -> LatestRecords {
+        let mut runs: Vec<Vec<u8>> = Vec::new();
+        let mut store = |sorter: &mut KeySorter| {
+            if let Some(run) = sorter.complete_run() {
+                runs.push(run.iter().flat_map(|entry| entry.to_be_bytes()).collect());
+                sorter.begin_run();
+            }
+        };
+        let sorter = KeySorter::new(SortLimits::new(memory_bytes, u64::MAX), 3, first_dirty_offset);
+        let mut sorter = self.collect(sorter, Offset::MIN, &mut store);
+        sorter.finish();
+        store(&mut sorter);
+        let mut parts: Vec<_> = runs.iter().map(|run| run.chunks(3 * ENTRY_BYTES)).collect();
+        let mut merger = sorter.into_merger(runs.len());
+        while let Some(run) = merger.drained_run() {
+            merger.refill(parts[run].next().unwrap_or_default());
+        }
+        LatestRecords::Bitmap(merger.into_bitmap())
+    }
+
+    fn rewrite(&mut self, latest: LatestRecords, now_ms: i64) -> Option<i64> {
         let producers = self.producers.clone();
         let rules = RetentionRules { now_ms, delete_retention_ms: RETENTION_MS, producers };
         let transactions = Transactions::new(&self.aborted, 0);
-        let mut filter = RecordFilter::new(keys.into_map(), transactions, rules);
+        let mut filter = RecordFilter::new(latest, transactions, rules);
         let mut cleaned = Vec::new();
         for batch in &self.batches {
             let header = BatchHeader::parse(batch).unwrap();
@@ -69,6 +105,7 @@ impl Log {
             assert_eq!(kept.is_some(), !out.is_empty());
             cleaned.extend(kept.map(|_| Bytes::from(out)));
         }
+        assert!(filter.is_in_step(Offset::MAX));
         self.batches = cleaned;
         filter.stats().last_delete_horizon_ms
     }
@@ -213,6 +250,62 @@ fn aborted_transactions_are_removed_before_their_markers() {
     assert_eq!(offsets(&log), [0, 2, 3, 4]);
     log.clean(10 + RETENTION_MS);
     assert_eq!(offsets(&log), [0, 2, 4]);
+}
+
+/// A batch: its producer, whether a commit or an abort follows, and for each record its key and whether it has a value. Key 0 is null.
+type Step = (ProducerId, Option<bool>, Vec<(u8, bool)>);
+
+/// Producer 0 writes outside of transactions. The others commit or abort theirs, at the end of the log at the latest.
+fn log_of(steps: &[Step]) -> Log {
+    let (mut log, mut offset, mut open) = (Log::default(), 0, BTreeMap::new());
+    let last_steps = [1, 2].map(|producer_id| (producer_id, Some(false), vec![(0, true)]));
+    for &(producer_id, commit, ref records) in steps.iter().chain(&last_steps) {
+        let mut builder = BatchBuilder::new(by_producer(producer_id, offset, producer_id > 0));
+        for (key, has_value) in records {
+            let key = (*key > 0).then_some(std::slice::from_ref(key));
+            builder.push(100, key, has_value.then_some(b"value"), &[]).unwrap();
+        }
+        log.batches.push(builder.finish());
+        let first_offset = *open.entry(producer_id).or_insert(offset);
+        offset += records.len() as Offset;
+        log.producers.insert(producer_id, LastRecord { data_offset: Some(offset - 1), epoch: 0 });
+        let Some(commit) = commit.filter(|_| producer_id > 0) else { continue };
+        log.batches.push(marker(producer_id, offset, commit));
+        open.remove(&producer_id);
+        let (last_offset, last_stable_offset) = (offset, first_offset);
+        let ended =
+            AbortedTransaction { producer_id, first_offset, last_offset, last_stable_offset };
+        log.aborted.extend((!commit).then_some(ended));
+        offset += 1;
+    }
+    log
+}
+
+proptest::proptest! {
+    #[test]
+    fn sorted_keys_leave_the_same_bytes_as_a_map_of_all_keys(
+        steps in vec((0..3_i64, any::<Option<bool>>(), vec((0..40_u8, any::<bool>()), 1..6)), 0..60),
+        first_dirty_offset in 0..100_i64,
+        memory_bytes in 48..2_000_usize,
+    ) {
+        let mut mapped = log_of(&steps);
+        let mut sorted = mapped.clone();
+        // Later cleanings find gaps, empty batches, and delete horizons before and after their end.
+        let times = [0, 10, RETENTION_MS, 3 * RETENTION_MS];
+        for (now_ms, dirty) in times.into_iter().zip([first_dirty_offset, 0].into_iter().cycle()) {
+            let horizon = mapped.rewrite(mapped.map_keys(dirty), now_ms);
+            assert_eq!(sorted.rewrite(sorted.sort_keys(dirty, memory_bytes), now_ms), horizon);
+            assert_eq!(sorted.batches, mapped.batches);
+        }
+    }
+}
+
+#[test]
+fn a_bitmap_notices_that_the_rewrite_reads_other_records() {
+    let log = Log::of([batch(at(0), &[("a", Some("1")), ("a", Some("2"))])]);
+    let LatestRecords::Bitmap(mut bitmap) = log.sort_keys(0, 100) else { unreachable!() };
+    let steps = [(); 3].map(|()| (bitmap.is_next_latest(), bitmap.is_in_step(2)));
+    assert_eq!(steps.map(|(_, is_in_step)| is_in_step), [false, true, false]);
 }
 
 #[test]

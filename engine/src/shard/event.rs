@@ -573,6 +573,8 @@ pub struct CompactionSummary {
     pub bytes_before: u64,
     /// Their size now.
     pub bytes_after: u64,
+    /// Size of the temporary file with sorted keys. Zero if the offset map was used.
+    pub spilled_bytes: u64,
     /// Number of records in these segments before.
     pub records_before: u64,
     /// Their number now.

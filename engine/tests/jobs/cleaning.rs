@@ -19,13 +19,16 @@ use millrace_io::sim::{Fault, FaultRule, Sim};
 use millrace_metadata::topic_config::TopicConfig;
 
 use crate::jobs::test_shard::{
-    COMPACTED_SEGMENT_BYTES, Model, TestShard, partition_dir, run_job, settings, split_batches,
+    COMPACTED_SEGMENT_BYTES, Model, TestShard, file_names, partition_dir, run_job, settings,
+    split_batches,
 };
 
 const SEGMENTS: usize = 3;
 const BATCH_RECORDS: usize = 3;
 /// One in so many logs loses its power again after it was recovered.
 const SECOND_CRASH_INTERVAL: u64 = 5;
+/// Memory for all keys, and for so few that they are sorted on disk.
+const MEMORY_BYTES: [usize; 2] = [1 << 20, 120];
 
 /// The value of each key that is not deleted.
 type Values = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -76,10 +79,14 @@ async fn write_batch(shard: &mut TestShard, values: &mut Values) {
 }
 
 /// Cleans all sealed segments, and then once more to remove the tombstones.
-async fn clean(shard: &mut TestShard) -> Result<(), StorageError> {
-    let first = clean_from(shard, 0).await?;
+async fn clean(shard: &mut TestShard, memory_bytes: usize) -> Result<(), StorageError> {
+    let first = clean_from(shard, 0, memory_bytes).await?;
     shard.env.sleep_until(shard.env.now().plus_ms(2)).await;
-    let second = clean_from(shard, first.clean_offset).await?;
+    let second = clean_from(shard, first.clean_offset, memory_bytes).await?;
+    if first.spilled_bytes == 0 && memory_bytes < MEMORY_BYTES[0] {
+        assert!(first.clean_offset < second.clean_offset, "the map takes over from a failed sort");
+        return Ok(());
+    }
     assert!(first.records_after < first.records_before);
     assert!(second.records_after < second.records_before, "the tombstones are removed");
     Ok(())
@@ -88,10 +95,12 @@ async fn clean(shard: &mut TestShard) -> Result<(), StorageError> {
 async fn clean_from(
     shard: &mut TestShard,
     clean_offset: Offset,
+    memory_bytes: usize,
 ) -> Result<CompactionSummary, StorageError> {
     let config = TopicConfig { delete_retention_ms: 0, ..(*shard.partition.config).clone() };
     let mut request = shard.compaction(shard.partition.sealed().len(), config);
     request.first_dirty_offset = clean_offset;
+    request.limits.dedupe_buffer_bytes = memory_bytes;
     shard.run_compaction(request).await
 }
 
@@ -134,6 +143,8 @@ async fn read_values(shard: &TestShard) -> Values {
 /// Recovers the log, compares it with the expected values, and writes more.
 async fn check(env: Env, mut values: Values) -> Values {
     let mut shard = start(env, 2).await;
+    let names = file_names(&shard.env, &partition_dir()).await;
+    assert!(!names.iter().any(|name| name.contains("cleaner")), "{names:?}");
     assert_eq!(read_values(&shard).await, values);
     write_batch(&mut shard, &mut values).await;
     values
@@ -161,13 +172,17 @@ fn merged_segments_leave_no_files_behind() {
 
 #[test]
 fn keys_survive_a_power_cut_at_any_change_of_the_disk() {
+    MEMORY_BYTES.into_iter().for_each(cut_power_at_each_change);
+}
+
+fn cut_power_at_each_change(memory_bytes: usize) {
     let sim = Sim::new(30);
     let (mut shard, values) = sim.run(write_log(sim.env(0))).expect("ends");
     let is_done = Rc::new(Cell::new(false));
     let done = Rc::clone(&is_done);
     let expected = values.clone();
     sim.env(0).spawn(async move {
-        clean(&mut shard).await.unwrap();
+        clean(&mut shard, memory_bytes).await.unwrap();
         assert_eq!(read_values(&shard).await, expected);
         done.set(true);
     });
@@ -195,11 +210,15 @@ fn keys_survive_a_power_cut_at_any_change_of_the_disk() {
 
 #[test]
 fn keys_survive_the_failure_of_any_disk_operation() {
+    MEMORY_BYTES.into_iter().for_each(fail_each_operation);
+}
+
+fn fail_each_operation(memory_bytes: usize) {
     for (number, fault) in (0..).zip([Fault::Io, Fault::NoSpace].into_iter().cycle()) {
         let sim = Sim::new(31);
         let (mut shard, values) = sim.run(write_log(sim.env(0))).expect("ends");
         sim.add_fault(FaultRule::Nth(sim.disk_ops() + number, fault));
-        let cleaning = async move { clean(&mut shard).await };
+        let cleaning = async move { clean(&mut shard, memory_bytes).await };
         let result = sim.run(cleaning).expect("ends");
         let has_failed = !sim.triggered_faults().is_empty();
         sim.clear_faults();

@@ -55,24 +55,19 @@ async fn offsets(shard: &TestShard, end: Offset) -> Vec<Offset> {
 }
 
 #[test]
-fn a_small_offset_map_cleans_the_log_in_several_steps() {
+fn keys_that_exceed_the_offset_map_are_sorted_on_disk() {
     simulate(30, async move |env| {
         let mut shard = write_log(env, 20).await;
         let end = shard.partition.sealed()[3].next_offset;
-        let mut first_dirty_offset = 0;
-        for step in 1.. {
-            let segments = shard.partition.sealed().len();
-            let mut request = shard.compaction(segments, config(&shard));
-            request.first_dirty_offset = first_dirty_offset;
-            // The map has room for 9 of the 20 keys.
-            request.limits.dedupe_buffer_bytes = 240;
+        // The smaller maps have room for 9 and 10 of the 20 keys.
+        for (bytes, load_factor, spills) in
+            [(240, 0.9, true), (2_400, 0.9, false), (2_400, 0.1, true)]
+        {
+            let mut request = shard.compaction(shard.partition.sealed().len(), config(&shard));
+            request.limits.dedupe_buffer_bytes = bytes;
+            request.limits.load_factor = load_factor;
             let summary = shard.run_compaction(request).await.unwrap();
-            assert!(summary.clean_offset > first_dirty_offset, "{summary:?}");
-            first_dirty_offset = summary.clean_offset;
-            if first_dirty_offset == end {
-                assert!(step > 3, "{step} steps");
-                break;
-            }
+            assert_eq!((summary.clean_offset, summary.spilled_bytes > 0), (end, spills));
         }
         let sealed = shard.partition.sealed();
         assert!(sealed.len() < 4, "small segments are joined: {sealed:?}");

@@ -24,6 +24,8 @@ mod kafka_logs;
 #[cfg(test)]
 mod log_changes;
 #[cfg(test)]
+mod many_keys;
+#[cfg(test)]
 mod misleading_batches;
 #[cfg(test)]
 mod read_cache;

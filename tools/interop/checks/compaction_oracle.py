@@ -14,7 +14,7 @@ from . import confluent
 KEYS = int(os.environ.get("INTEROP_COMPACTION_RECORDS", "60000"))
 TOPIC = "compaction"
 SEGMENT_BYTES = max(1 << 20, KEYS * 4)
-# The smallest offset map that is accepted. It is too small for all keys, so the log is cleaned in several steps.
+# The smallest offset map that is accepted. It is too small for all keys, so they are sorted on disk.
 MAP_BYTES = max((1 << 20) + 1, KEYS * 24)
 # The map takes at most an eighth of the memory.
 SETTINGS = {**TEST_SETTINGS, "log.cleaner.backoff.ms": "100", "log.cleaner.dedupe.buffer.size": str(MAP_BYTES),

@@ -305,6 +305,7 @@ impl Shard {
             records_left = summary.records_after,
             bytes_before = summary.bytes_before,
             bytes_after = summary.bytes_after,
+            spilled_bytes = summary.spilled_bytes,
             duration_ms,
             "log cleaned"
         );

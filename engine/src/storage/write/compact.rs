@@ -4,15 +4,20 @@
 //! Segments are replaced in groups, from the beginning of the log on, so that a tombstone is never removed before the values that
 //! it deletes.
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
-use millrace_base::limits::BATCH_BYTES_MAX;
+use millrace_base::limits::{BATCH_BYTES_MAX, OFFSET_MAP_BYTES_MAX, SPILL_FREE_SPACE_DIVISOR};
 use millrace_formats::record::batch::BatchHeader;
 use millrace_formats::types::{Nanos, Offset};
 
-use crate::compaction::filter::{InvalidBatch, KeyCollector, RecordFilter, RetentionRules};
+use crate::compaction::KeyIndex;
+use crate::compaction::filter::{
+    InvalidBatch, KeyCollector, LatestRecords, RecordFilter, RetentionRules,
+};
 use crate::compaction::groups::group_segments;
+use crate::compaction::key_sorter::{KeySorter, RecordBitmap, SortLimits};
 use crate::compaction::offset_map::OffsetMap;
 use crate::compaction::transactions::Transactions;
 use crate::log::index::IndexRules;
@@ -27,6 +32,7 @@ use crate::storage::scheduler::partition_dirs::PartitionDir;
 use crate::storage::transaction_indexes::IndexPage;
 use crate::storage::write::cleaned_segment::{CleanedSegmentWriter, remove_cleaned_files};
 use crate::storage::write::replace_segments::{NewSegment, load_metadata, replace_segments};
+use crate::storage::write::spill_file::SpillFile;
 use crate::storage::{Abort, Storage, corruption_error};
 
 /// The longest time without a check whether the cleaning has to end, in milliseconds.
@@ -45,9 +51,9 @@ pub(crate) async fn compact(
         dir,
         index_rules: index_rules(&request.config),
         bytes_per_second: request.limits.io_bytes_per_second,
-        next_io: storage.env().now(),
+        next_io: Cell::new(storage.env().now()),
         recently_aborted: std::mem::take(&mut request.recently_aborted),
-        pass_start: 0,
+        pass_start: Cell::new(0),
     };
     match cleaner.run(request, emit).await {
         Ok(summary) => Ok(Some(summary)),
@@ -62,10 +68,10 @@ struct LogCleaner<'a> {
     index_rules: IndexRules,
     bytes_per_second: Option<u64>,
     /// The bandwidth limit allows the next read or write at this time.
-    next_io: Nanos,
+    next_io: Cell<Nanos>,
     recently_aborted: Vec<AbortedTransaction>,
     /// Base offset of the first segment of the current pass.
-    pass_start: Offset,
+    pass_start: Cell<Offset>,
 }
 
 /// The second pass, and what it has kept since the last write.
@@ -89,14 +95,15 @@ impl Rewrite {
 
 impl LogCleaner<'_> {
     async fn run(
-        mut self,
+        self,
         request: Compaction,
         emit: &dyn Fn(Event),
     ) -> Result<CompactionSummary, Abort> {
-        let map = self.collect_keys(&request).await?;
-        self.pass_start = request.segments.first().map_or(0, |first| first.base_offset);
+        let (latest, spilled_bytes) = self.find_latest_records(&request).await?;
+        self.begin_pass(&request.segments);
         let mut summary = CompactionSummary {
-            clean_offset: map.latest_offset() + 1,
+            clean_offset: latest.latest_offset() + 1,
+            spilled_bytes,
             ..CompactionSummary::default()
         };
         let is_covered = |segment: &SealedSegment| segment.base_offset < summary.clean_offset;
@@ -108,7 +115,7 @@ impl LogCleaner<'_> {
             delete_retention_ms: request.config.delete_retention_ms,
             producers: request.producers,
         };
-        let filter = RecordFilter::new(map, Transactions::default(), rules);
+        let filter = RecordFilter::new(latest, Transactions::default(), rules);
         let (headers, batches) = (Vec::new(), Vec::new());
         let mut rewrite = Rewrite { filter, headers, batches, last_batch_end: None };
         for group in groups {
@@ -127,6 +134,10 @@ impl LogCleaner<'_> {
         Ok(summary)
     }
 
+    fn begin_pass(&self, segments: &[SealedSegment]) {
+        self.pass_start.set(segments.first().map_or(0, |first| first.base_offset));
+    }
+
     /// The aborted transactions that the current pass meets first in this segment. Their markers may be in later segments.
     async fn find_aborted(
         &self,
@@ -135,34 +146,150 @@ impl LogCleaner<'_> {
         let offsets = segment.base_offset..segment.next_offset;
         let found = self.storage.find_aborted(self.dir, offsets.clone(), &self.recently_aborted);
         let mut aborted = found.await?.ok_or(Abort::Cancelled)?;
-        if offsets.start > self.pass_start {
+        if offsets.start > self.pass_start.get() {
             aborted.retain(|entry| entry.first_offset >= offsets.start);
         }
         Ok(aborted)
     }
 
-    /// The first pass.
-    async fn collect_keys(&mut self, request: &Compaction) -> Result<OffsetMap, Abort> {
-        let (env, limits) = (self.storage.env(), request.limits);
-        let start = request.first_dirty_offset;
-        let end = request.segments.last().map_or(start, |last| last.next_offset.max(start));
+    /// The first pass. Also returns the size of its temporary file.
+    async fn find_latest_records(
+        &self,
+        request: &Compaction,
+    ) -> Result<(LatestRecords, u64), Abort> {
+        let collector = self.map_keys(request).await?;
+        let is_full = collector.is_full();
+        let map = collector.into_keys();
+        let mapped_offset = map.latest_offset();
+        let limits = if is_full { self.sort_limits(request, mapped_offset).await? } else { None };
+        let Some(limits) = limits else { return Ok((LatestRecords::Map(map), 0)) };
+        // The sort needs its memory.
+        self.compute(move || drop(map)).await?;
+        match Box::pin(self.sort_keys(request, limits)).await {
+            Ok((bitmap, bytes)) if bitmap.latest_offset() >= mapped_offset => {
+                return Ok((LatestRecords::Bitmap(bitmap), bytes));
+            }
+            // The header of a compressed message of an older format does not count its records.
+            Ok(too_short) => self.compute(move || drop(too_short)).await?,
+            Err(Abort::Failed(failure)) if SpillFile::has_caused(&failure) => {
+                tracing::warn!(%failure,
+                    "cannot sort the keys of a log in a temporary file: this cleaning covers only those that fit into memory");
+            }
+            Err(abort) => return Err(abort),
+        }
+        Ok((LatestRecords::Map(self.map_keys(request).await?.into_keys()), 0))
+    }
+
+    /// Puts the keys of the dirty part into an offset map, until that is full.
+    async fn map_keys(&self, request: &Compaction) -> Result<KeyCollector<OffsetMap>, Abort> {
+        let Compaction { segments, limits, first_dirty_offset: start, .. } = request;
+        let end = segments.last().map_or(*start, |last| last.next_offset);
         let map = OffsetMap::new(
-            limits.dedupe_buffer_bytes,
+            limits.dedupe_buffer_bytes.min(OFFSET_MAP_BYTES_MAX.get()),
             limits.load_factor,
             u64::try_from(end - start).unwrap_or_default(),
-            u128::from(env.random()) << 64 | u128::from(env.random()),
+            self.random_seed(),
             start - 1,
         );
-        let dirty = request.segments.iter().filter(|segment| segment.next_offset > start);
-        self.pass_start = dirty.clone().next().map_or(start, |first| first.base_offset);
-        let mut collector = KeyCollector::new(map, Transactions::default(), start);
-        for segment in dirty {
+        let (_, dirty) = segments.split_at(segments.partition_point(|it| it.next_offset <= *start));
+        self.collect_keys(dirty, *start, map, async |_| Ok(())).await
+    }
+
+    /// The limits for sorting the keys. None if they do not reach beyond `mapped_offset`, up to which the map covers the log.
+    async fn sort_limits(
+        &self,
+        request: &Compaction,
+        mapped_offset: Offset,
+    ) -> Result<Option<SortLimits>, Abort> {
+        // If the free space is unknown, a failed write ends the sort.
+        let free_bytes = self.storage.env().free_bytes(&self.dir.path).await.unwrap_or(u64::MAX);
+        let disk_bytes = free_bytes / SPILL_FREE_SPACE_DIVISOR;
+        let limits = SortLimits::new(request.limits.dedupe_buffer_bytes, disk_bytes);
+        // Records are counted only until the offsets that are left would fit even without gaps.
+        let mut room = i64::from(limits.records_max);
+        for segment in &request.segments {
+            if room <= 0 || mapped_offset - segment.base_offset + 1 < room {
+                break;
+            }
+            let count = |(room, end): &mut (i64, Offset), batch: &ScannedBatch<'_>| {
+                if batch.header.base_offset <= *end {
+                    *room -= i64::from(batch.header.record_count);
+                }
+                Ok(())
+            };
+            let on_chunk = async |(room, _): &mut (i64, Offset)| Ok((*room > 0).then_some(0));
+            (room, _) = self.scan(segment, (room, mapped_offset), count, on_chunk).await?;
+        }
+        Ok((room > 0).then_some(limits))
+    }
+
+    /// Sorts the keys of the log, from its beginning on. Also returns the size of the temporary file.
+    async fn sort_keys(
+        &self,
+        request: &Compaction,
+        limits: SortLimits,
+    ) -> Result<(RecordBitmap, u64), Abort> {
+        let mut file = SpillFile::create(self.storage, self.dir).await?;
+        let sorter = KeySorter::new(limits, self.random_seed(), request.first_dirty_offset);
+        let spill = async |sorter: &mut KeySorter| self.spill_run(sorter, &mut file).await;
+        let collector = self.collect_keys(&request.segments, Offset::MIN, sorter, spill).await?;
+        let finish = move || {
+            let mut sorter = collector.into_keys();
+            sorter.finish();
+            sorter
+        };
+        let mut sorter = self.compute(finish).await?;
+        self.spill_run(&mut sorter, &mut file).await?;
+        let (runs, bytes) = (file.runs(), file.bytes());
+        let mut merger = self.compute(move || sorter.into_merger(runs)).await?;
+        while let Some(run) = merger.drained_run() {
+            let part = file.read(run, limits.read_bytes(runs)).await?;
+            // The original returns the buffer to the pool on this thread.
+            let shared = part.clone();
+            let refill = move || {
+                merger.refill(&shared);
+                merger
+            };
+            merger = self.compute(refill).await?;
+            self.pace(part.len() as u64).await?;
+        }
+        file.close(|| self.check_cancelled().is_err()).await;
+        Ok((merger.into_bitmap(), bytes))
+    }
+
+    /// Writes the sorter's run if it is complete.
+    async fn spill_run(
+        &self,
+        sorter: &mut KeySorter,
+        file: &mut SpillFile<'_>,
+    ) -> Result<(), Abort> {
+        let Some(run) = sorter.complete_run() else { return Ok(()) };
+        for part in file.begin_run(run) {
+            file.append(part).await?;
+            self.pace(size_of_val(part) as u64).await?;
+        }
+        sorter.begin_run();
+        Ok(())
+    }
+
+    /// Adds the keys from `start_offset` on to an index, until that is full.
+    async fn collect_keys<K: KeyIndex + Send + 'static>(
+        &self,
+        segments: &[SealedSegment],
+        start_offset: Offset,
+        keys: K,
+        mut on_chunk: impl AsyncFnMut(&mut K) -> Result<(), Abort>,
+    ) -> Result<KeyCollector<K>, Abort> {
+        self.begin_pass(segments);
+        let mut collector = KeyCollector::new(keys, Transactions::default(), start_offset);
+        for segment in segments {
             collector.transactions().add_aborted(&self.find_aborted(segment).await?);
-            let add = |collector: &mut KeyCollector, batch: &ScannedBatch<'_>| {
+            let add = |collector: &mut KeyCollector<K>, batch: &ScannedBatch<'_>| {
                 collector.add_batch(batch.header, batch.bytes)
             };
             collector = self
                 .scan(segment, collector, add, async |collector| {
+                    on_chunk(collector.keys()).await?;
                     Ok((!collector.is_full()).then_some(0))
                 })
                 .await?;
@@ -171,12 +298,17 @@ impl LogCleaner<'_> {
             }
             collector.finish_segment(segment.next_offset);
         }
-        Ok(collector.into_map())
+        Ok(collector)
+    }
+
+    fn random_seed(&self) -> u128 {
+        let env = self.storage.env();
+        u128::from(env.random()) << 64 | u128::from(env.random())
     }
 
     /// Rewrites a group of segments as one, and puts it in their place.
     async fn clean_group(
-        &mut self,
+        &self,
         group: &[SealedSegment],
         rewrite: Rewrite,
     ) -> Result<(Rewrite, SealedSegment), Abort> {
@@ -195,7 +327,7 @@ impl LogCleaner<'_> {
     }
 
     async fn write_group(
-        &mut self,
+        &self,
         base_offset: Offset,
         group: &[SealedSegment],
         mut rewrite: Rewrite,
@@ -218,6 +350,11 @@ impl LogCleaner<'_> {
                     Ok(Some(written))
                 })
                 .await?;
+            if !rewrite.filter.is_in_step(segment.next_offset) {
+                let path = log_path(dir, segment.base_offset);
+                let reason = "its records differ from those that were read before";
+                return Err(corruption_error("clean", &path, reason).into());
+            }
         }
         let next_offset = group.last().map_or(base_offset, |last| last.next_offset);
         let transaction_index = rewrite.filter.take_transaction_index();
@@ -236,7 +373,7 @@ impl LogCleaner<'_> {
     /// Reads a segment in chunks. `visit` gets its batches on another thread. After each chunk, `on_chunk` returns the number of
     /// bytes that it has written, or none to stop.
     async fn scan<S: Send + 'static>(
-        &mut self,
+        &self,
         segment: &SealedSegment,
         state: S,
         visit: fn(&mut S, &ScannedBatch<'_>) -> Result<(), InvalidBatch>,
@@ -294,18 +431,18 @@ impl LogCleaner<'_> {
     }
 
     /// Waits until the bandwidth limit allows the next read, after so many bytes were read and written.
-    async fn pace(&mut self, bytes: u64) -> Result<(), Abort> {
+    async fn pace(&self, bytes: u64) -> Result<(), Abort> {
         let env = self.storage.env();
         if let Some(bytes_per_second) = self.bytes_per_second {
             let cleanings = self.storage.0.cleanings.borrow().load(Ordering::Relaxed);
             let bytes_per_second = bytes_per_second / cleanings.max(1) as u64;
             let nanos = u128::from(bytes) * 1_000_000_000 / u128::from(bytes_per_second.max(1));
             let nanos = u64::try_from(nanos).unwrap_or(u64::MAX);
-            self.next_io = Nanos(self.next_io.max(env.now()).0.saturating_add(nanos));
+            self.next_io.update(|at| Nanos(at.max(env.now()).0.saturating_add(nanos)));
         }
-        while env.now() < self.next_io {
+        while env.now() < self.next_io.get() {
             self.check_cancelled()?;
-            env.sleep_until(self.next_io.min(env.now().plus_ms(PAUSE_MS_MAX))).await;
+            env.sleep_until(self.next_io.get().min(env.now().plus_ms(PAUSE_MS_MAX))).await;
         }
         self.check_cancelled()
     }

@@ -68,7 +68,12 @@ impl Storage {
         future::or(async { Some(wait.await) }, becomes_urgent).await
     }
 
-    async fn shrink(&self, file: &EnvFile, is_urgent: impl Fn() -> bool) -> io::Result<()> {
+    /// Truncates an open file step by step, unless it still has a name.
+    pub(super) async fn shrink(
+        &self,
+        file: &EnvFile,
+        is_urgent: impl Fn() -> bool,
+    ) -> io::Result<()> {
         // It was a hard link or a symbolic link. A file without any name cannot get one again.
         if file.link_count()? > 0 {
             return Ok(());

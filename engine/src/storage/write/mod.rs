@@ -17,5 +17,6 @@ mod reserve;
 pub(crate) mod seal;
 pub(crate) mod segment_write;
 pub(crate) mod shared_flush;
+mod spill_file;
 mod unshare;
 pub mod wal_file;

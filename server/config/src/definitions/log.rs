@@ -66,7 +66,7 @@ definitions! {
     "log.cleaner.io.max.bytes.per.second" Double "1.7976931348623157E308" [Any] Medium supported
         "Maximum I/O rate of the log cleaner, for reads and writes of all shards together.";
     "log.cleaner.dedupe.buffer.size" Long "134217728" [Any] Medium supported
-        "Memory of the log cleaner for deduplicating keys, for all shards together. While it runs, the cleaner takes this memory from recent records, but at most a quarter of theirs, which is an eighth of `millrace.memory.bytes`. A log with more keys is cleaned in several passes.";
+        "Memory of the log cleaner for deduplicating keys, for all shards together. While it runs, the cleaner takes this memory from recent records, but at most a quarter of theirs, which is an eighth of `millrace.memory.bytes`. If a log has more keys, the cleaner sorts them in a temporary file of up to 16 bytes per record.";
     "log.cleaner.io.buffer.size" Int "524288" [AtLeast(0)] Medium ignored CLEANER_BUFFERS
         "Memory of Kafka's log cleaner for I/O buffers.";
     "log.cleaner.io.buffer.load.factor" Double "0.9" [Any] Medium supported

@@ -76,7 +76,7 @@ fn a_shorter_backoff_or_a_lower_ratio_starts_the_next_cleaning() {
 fn the_next_cleaning_has_the_current_limits() {
     // A map for 436 keys.
     let properties = "log.cleaner.backoff.ms=1000\nlog.cleaner.dedupe.buffer.size=1048577\n\
-        log.cleaner.io.buffer.load.factor=0.01";
+        log.cleaner.io.buffer.load.factor=0.01\nlog.cleaner.io.max.bytes.per.second=100000";
     with_broker(&format!("{COMPACT}{properties}"), |client| async move {
         client.topic().await;
         let mut cleanings = 0;
@@ -89,9 +89,12 @@ fn the_next_cleaning_has_the_current_limits() {
             cleanings - before
         };
         clean(60_000).await;
-        assert!(clean(60_000).await > 2, "several passes for 1,000 keys and more");
+        assert_eq!(clean(60_000).await, 1);
+        let sorting_ms = client.cleaner_stats().await.last_duration_ms;
         client.alter_cleaner("log.cleaner.io.buffer.load.factor", "0.9").await;
         assert_eq!(clean(60_000).await, 1);
+        let mapping_ms = client.cleaner_stats().await.last_duration_ms;
+        assert!(sorting_ms > mapping_ms + 3_000, "a sort also reads the clean part");
         client.alter_cleaner("log.cleaner.io.max.bytes.per.second", "10000").await;
         assert_eq!(clean(60_000).await, 0, "it takes minutes");
         client.sleep_ms(1_000_000).await;

@@ -355,7 +355,7 @@ const BROKER: &[(&[&str], &[Test])] = &[
     ),
     (
         &["log.cleaner.dedupe.buffer.size", "log.cleaner.io.buffer.load.factor"],
-        &[(COMPACTION_JOBS, "a_small_offset_map_cleans_the_log_in_several_steps")],
+        &[(COMPACTION_JOBS, "keys_that_exceed_the_offset_map_are_sorted_on_disk")],
     ),
     (
         &["log.cleaner.io.max.bytes.per.second"],

@@ -9,11 +9,12 @@
 //! tree with separately allocated nodes and entries, so a lookup follows many more pointers.
 
 use std::borrow::Borrow;
+use std::cmp::Ordering;
 use std::fmt;
 use std::slice;
 use std::sync::Arc;
 
-/// Entries in a leaf, or children of a branch, at which a node splits in half.
+/// Entries in a leaf, or children of a branch, at which a node splits in half by default.
 const NODE_LEN_MAX: usize = 64;
 
 /// A node with a lower bound of its keys.
@@ -27,21 +28,21 @@ enum Node<K, V> {
     Branch(Vec<Child<K, V>>),
 }
 
-/// An ordered map with structural sharing between clones.
+/// An ordered map with structural sharing between clones. Nodes split at `N` items: small ones make changes cheaper, and large ones lookups.
 #[derive(Clone)]
-pub struct PersistentMap<K, V> {
+pub struct PersistentMap<K, V, const N: usize = NODE_LEN_MAX> {
     /// A leaf, or a branch with at least two children.
     root: Arc<Node<K, V>>,
     len: usize,
 }
 
-impl<K, V> Default for PersistentMap<K, V> {
+impl<K, V, const N: usize> Default for PersistentMap<K, V, N> {
     fn default() -> Self {
         Self { root: Arc::new(Node::Leaf(Vec::new())), len: 0 }
     }
 }
 
-impl<K, V> PersistentMap<K, V> {
+impl<K, V, const N: usize> PersistentMap<K, V, N> {
     /// The number of entries.
     #[must_use]
     pub const fn len(&self) -> usize {
@@ -72,7 +73,7 @@ impl<K, V> PersistentMap<K, V> {
     }
 }
 
-impl<K: Ord, V> PersistentMap<K, V> {
+impl<K: Ord, V, const N: usize> PersistentMap<K, V, N> {
     /// Looks up a value.
     #[must_use]
     pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
@@ -104,7 +105,7 @@ impl<K: Ord, V> PersistentMap<K, V> {
     pub fn iter_from<'a, Q: Ord + ?Sized>(
         &'a self,
         key: &Q,
-    ) -> impl Iterator<Item = (&'a K, &'a V)> + use<'a, K, V, Q>
+    ) -> impl Iterator<Item = (&'a K, &'a V)> + use<'a, K, V, Q, N>
     where
         K: Borrow<Q>,
     {
@@ -127,39 +128,27 @@ impl<K: Ord, V> PersistentMap<K, V> {
         iter
     }
 
-    /// The entries in the leaves that this map does not share with `other`, in any order. They include all that differ.
-    pub fn unshared<'a>(&'a self, other: &Self) -> impl Iterator<Item = (&'a K, &'a V)> {
-        let mut pending = vec![&self.root];
-        let leaves = std::iter::from_fn(move || {
-            loop {
-                let node = pending.pop()?;
-                match &**node {
-                    _ if other.has_node(node) => {}
-                    Node::Leaf(entries) => return Some(entries),
-                    Node::Branch(children) => pending.extend(children.iter().map(|it| &it.1)),
-                }
-            }
-        });
-        leaves.flatten().map(|(key, value)| (key, value))
+    /// The entries outside the leaves that this map shares with `other`, by ascending key, each with its value in `other`. They include
+    /// all that differ. If one map is a changed clone of the other, the work depends on the changes only.
+    pub fn unshared<'a, 'o>(
+        &'a self,
+        other: &'o Self,
+    ) -> impl Iterator<Item = (&'a K, &'a V, Option<&'o V>)> {
+        let (mut ours, mut theirs) = (Iter::default(), Iter::default());
+        if !Arc::ptr_eq(&self.root, &other.root) {
+            ours.enter(&self.root);
+            theirs.enter(&other.root);
+        }
+        std::iter::from_fn(move || ours.next_unshared(&mut theirs))
     }
 
-    /// The entries that `other` lacks or has with another value, in any order. If one map is a changed clone of the other, the work
-    /// depends on the changes only.
+    /// The entries that `other` lacks or has with another value, at the cost of [`Self::unshared`].
     pub fn difference<'a>(&'a self, other: &Self) -> impl Iterator<Item = (&'a K, &'a V)>
     where
         V: PartialEq,
     {
-        self.unshared(other).filter(|(key, value)| other.get(*key) != Some(*value))
-    }
-
-    /// A shared node is on the path to each of its keys.
-    fn has_node(&self, wanted: &Arc<Node<K, V>>) -> bool {
-        let Some(key) = wanted.first_key() else { return false };
-        let mut path = std::iter::successors(Some(&self.root), |node| match &***node {
-            Node::Leaf(_) => None,
-            Node::Branch(children) => children.get(child_index(children, key)).map(|it| &it.1),
-        });
-        path.any(|node| Arc::ptr_eq(node, wanted))
+        self.unshared(other)
+            .filter_map(|(key, ours, theirs)| (theirs != Some(ours)).then_some((key, ours)))
     }
 }
 
@@ -172,7 +161,7 @@ impl<K, V> Node<K, V> {
     }
 }
 
-impl<K: Ord + Clone, V: Clone> PersistentMap<K, V> {
+impl<K: Ord + Clone, V: Clone, const N: usize> PersistentMap<K, V, N> {
     /// Looks up a value to change it in this map only, not in its clones.
     pub fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
     where
@@ -198,11 +187,11 @@ impl<K: Ord + Clone, V: Clone> PersistentMap<K, V> {
     /// Sets a value and returns the previous one.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
         let root = Arc::make_mut(&mut self.root);
-        let old = root.insert(key, value);
+        let old = root.insert(key, value, N);
         if old.is_none() {
             self.len += 1;
         }
-        if let Some(upper) = root.split_if_full() {
+        if let Some(upper) = root.split_if_full(N) {
             let lower = (upper.0.clone(), Arc::clone(&self.root));
             self.root = Arc::new(Node::Branch(vec![lower, upper]));
         }
@@ -236,7 +225,7 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
     }
 
     /// The caller splits this node if it is full afterwards.
-    fn insert(&mut self, key: K, value: V) -> Option<V> {
+    fn insert(&mut self, key: K, value: V, len_max: usize) -> Option<V> {
         match self {
             Self::Leaf(entries) => match position(entries, &key) {
                 Ok(at) => entries.get_mut(at).map(|(_, old)| std::mem::replace(old, value)),
@@ -248,8 +237,8 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
             Self::Branch(children) => {
                 let at = child_index(children, &key);
                 let child = Arc::make_mut(&mut children.get_mut(at)?.1);
-                let old = child.insert(key, value);
-                if let Some(upper) = child.split_if_full() {
+                let old = child.insert(key, value, len_max);
+                if let Some(upper) = child.split_if_full(len_max) {
                     children.insert(at + 1, upper);
                 }
                 old
@@ -258,21 +247,24 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
     }
 
     /// Splits off the upper half of a full node and returns it with the lower bound of its keys.
-    fn split_if_full(&mut self) -> Option<Child<K, V>> {
-        fn upper_half<K: Clone, T>(items: &mut Vec<(K, T)>) -> Option<(K, Vec<(K, T)>)> {
-            if items.len() < NODE_LEN_MAX {
+    fn split_if_full(&mut self, len_max: usize) -> Option<Child<K, V>> {
+        fn upper_half<K: Clone, T>(
+            items: &mut Vec<(K, T)>,
+            len_max: usize,
+        ) -> Option<(K, Vec<(K, T)>)> {
+            if items.len() < len_max {
                 return None;
             }
-            let upper = items.split_off(NODE_LEN_MAX / 2);
+            let upper = items.split_off(len_max / 2);
             Some((upper.first()?.0.clone(), upper))
         }
         let (bound, upper) = match self {
             Self::Leaf(entries) => {
-                let (bound, upper) = upper_half(entries)?;
+                let (bound, upper) = upper_half(entries, len_max)?;
                 (bound, Self::Leaf(upper))
             }
             Self::Branch(children) => {
-                let (bound, upper) = upper_half(children)?;
+                let (bound, upper) = upper_half(children, len_max)?;
                 (bound, Self::Branch(upper))
             }
         };
@@ -339,6 +331,79 @@ impl<'a, K, V> Iter<'a, K, V> {
             Node::Branch(children) => self.branches.push(children.iter()),
         }
     }
+
+    /// The node after the current leaf.
+    fn peek_node(&mut self) -> Option<&'a Arc<Node<K, V>>> {
+        loop {
+            match self.branches.last()?.as_slice().first() {
+                Some((_, node)) => return Some(node),
+                None => drop(self.branches.pop()),
+            }
+        }
+    }
+
+    fn next_node(&mut self) -> Option<&'a Node<K, V>> {
+        self.peek_node()?;
+        self.branches.last_mut()?.next().map(|(_, node)| &**node)
+    }
+
+    /// Drops the entries before `key`. Returns the value of `key`, and drops that too.
+    fn take_value(&mut self, key: &K) -> Option<&'a V>
+    where
+        K: Ord,
+    {
+        loop {
+            match self.leaf.as_slice().first().map(|(first, _)| first.cmp(key)) {
+                Some(Ordering::Less) => drop(self.leaf.next()),
+                Some(Ordering::Equal) => return self.leaf.next().map(|(_, value)| value),
+                Some(Ordering::Greater) => return None,
+                // A node with later keys may be shared.
+                None if self.peek_node()?.first_key()? > key => return None,
+                None => {
+                    let node = self.next_node()?;
+                    self.enter(node);
+                }
+            }
+        }
+    }
+
+    /// Advances through two trees together, and skips the nodes that they share without reading them.
+    fn next_unshared<'o>(
+        &mut self,
+        other: &mut Iter<'o, K, V>,
+    ) -> Option<(&'a K, &'a V, Option<&'o V>)>
+    where
+        K: Ord,
+    {
+        loop {
+            if let Some((key, value)) = self.leaf.next() {
+                return Some((key, value, other.take_value(key)));
+            }
+            let ours = self.peek_node()?;
+            if let Some((key, _)) = other.leaf.as_slice().first() {
+                if Some(key) < ours.first_key() {
+                    other.leaf.next();
+                    continue;
+                }
+            } else if let Some(theirs) = other.peek_node() {
+                if Arc::ptr_eq(ours, theirs) {
+                    self.next_node();
+                    other.next_node();
+                    continue;
+                }
+                let order = theirs.first_key().cmp(&ours.first_key());
+                if order.is_le() {
+                    other.next_node();
+                    other.enter(theirs);
+                }
+                if order.is_lt() {
+                    continue;
+                }
+            }
+            self.next_node();
+            self.enter(ours);
+        }
+    }
 }
 
 impl<'a, K, V> Iterator for Iter<'a, K, V> {
@@ -349,133 +414,23 @@ impl<'a, K, V> Iterator for Iter<'a, K, V> {
             if let Some((key, value)) = self.leaf.next() {
                 return Some((key, value));
             }
-            match self.branches.last_mut()?.next() {
-                Some((_, child)) => self.enter(child),
-                None => drop(self.branches.pop()),
-            }
+            let node = self.next_node()?;
+            self.enter(node);
         }
     }
 }
 
-impl<K: Ord, V: PartialEq> PartialEq for PersistentMap<K, V> {
+impl<K: Ord, V: PartialEq, const N: usize> PartialEq for PersistentMap<K, V, N> {
     fn eq(&self, other: &Self) -> bool {
         self.len == other.len && self.difference(other).next().is_none()
     }
 }
 
-impl<K: fmt::Debug, V: fmt::Debug> fmt::Debug for PersistentMap<K, V> {
+impl<K: fmt::Debug, V: fmt::Debug, const N: usize> fmt::Debug for PersistentMap<K, V, N> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_map().entries(self.iter()).finish()
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use std::collections::BTreeMap;
-
-    use proptest::prelude::*;
-
-    use super::*;
-
-    #[derive(Debug, Clone)]
-    enum Step {
-        Insert(u16, u32),
-        Remove(u16),
-        Change(u16, u32),
-        Clone,
-        /// Removes every key in a range, so that whole nodes become empty.
-        RemoveRange(u16, u16),
-    }
-
-    fn step() -> impl Strategy<Value = Step> {
-        prop_oneof![
-            40 => (0..20_000_u16, any::<u32>()).prop_map(|(k, v)| Step::Insert(k, v)),
-            10 => (0..20_000_u16).prop_map(Step::Remove),
-            10 => (0..20_000_u16, any::<u32>()).prop_map(|(k, v)| Step::Change(k, v)),
-            4 => Just(Step::Clone),
-            1 => (0..20_000_u16, 0..9_000_u16).prop_map(|(k, n)| Step::RemoveRange(k, n)),
-        ]
-    }
-
-    /// A map with the keys `0..len` in steps of three, so that there are gaps to insert into.
-    fn map_of(len: u16) -> (PersistentMap<u16, u32>, BTreeMap<u16, u32>) {
-        let mut map = PersistentMap::default();
-        let mut model = BTreeMap::new();
-        for key in (0..len).step_by(3) {
-            map.insert(key, u32::from(key));
-            model.insert(key, u32::from(key));
-        }
-        (map, model)
-    }
-
-    proptest! {
-        #![proptest_config(ProptestConfig::with_cases(48))]
-        #[test]
-        fn behaves_as_a_btree_map_and_clones_do_not_change(
-            len in prop::sample::select(vec![0, 200, 20_000_u16]),
-            steps in prop::collection::vec(step(), 0..600),
-            from in 0..20_000_u16,
-        ) {
-            let (mut map, mut model) = map_of(len);
-            let mut clones = Vec::new();
-            for step in steps {
-                match step {
-                    Step::Insert(k, v) => prop_assert_eq!(map.insert(k, v), model.insert(k, v)),
-                    Step::Remove(k) => prop_assert_eq!(map.remove(&k), model.remove(&k)),
-                    Step::RemoveRange(k, n) => {
-                        for key in k..k.saturating_add(n) {
-                            prop_assert_eq!(map.remove(&key), model.remove(&key));
-                        }
-                    }
-                    Step::Change(k, v) => {
-                        prop_assert_eq!(map.get(&k), model.get(&k));
-                        if let Some(value) = map.get_mut(&k) {
-                            *value = v;
-                            model.insert(k, v);
-                        }
-                    }
-                    Step::Clone => clones.push((map.clone(), model.clone())),
-                }
-                prop_assert_eq!(map.len(), model.len());
-            }
-            if let Some((older, old_model)) = clones.last() {
-                let pairs = [(&map, &model), (older, old_model)];
-                for [(one, entries), (other, others)] in [pairs, [pairs[1], pairs[0]]] {
-                    let scanned = entries.iter().filter(|(k, v)| others.get(k) != Some(v));
-                    prop_assert!(BTreeMap::from_iter(one.difference(other)).into_iter().eq(scanned));
-                    prop_assert_eq!(one == other, entries == others);
-                }
-            }
-            clones.push((map, model));
-            for (map, model) in clones {
-                prop_assert!(map.iter().eq(model.iter()));
-                prop_assert!(map.iter_from(&from).eq(model.range(from..)));
-            }
-        }
-    }
-
-    #[test]
-    fn a_change_copies_the_path_to_one_leaf() {
-        fn nodes(node: &Arc<Node<u32, u32>>, out: &mut Vec<*const Node<u32, u32>>) {
-            out.push(Arc::as_ptr(node));
-            if let Node::Branch(children) = &**node {
-                children.iter().for_each(|(_, child)| nodes(child, out));
-            }
-        }
-        let mut map = PersistentMap::default();
-        for key in 0..100_000 {
-            map.insert(key, key);
-        }
-        let before = map.clone();
-        map.insert(50_000, 1);
-        let (mut old, mut new) = (Vec::new(), Vec::new());
-        nodes(&before.root, &mut old);
-        nodes(&map.root, &mut new);
-        assert!(old.len() > 1_500, "{}", old.len());
-        let copied = new.iter().filter(|node| !old.contains(node)).count();
-        assert!((2..=4).contains(&copied), "{copied} nodes were copied");
-        let unshared = Vec::from_iter(map.unshared(&before).map(|(_, value)| value));
-        assert!(unshared.contains(&&1) && unshared.len() <= NODE_LEN_MAX, "{unshared:?}");
-        assert_eq!(map.unshared(&PersistentMap::default()).count(), map.len());
-    }
-}
+mod tests;

@@ -52,11 +52,14 @@ impl PartialEq for Rotation {
 
 impl Eq for Rotation {}
 
+/// Ids are random, so nearly every change copies another leaf, and with it the reference to each of its entries.
+type SmallNodes<K, V> = PersistentMap<K, V, 16>;
+
 /// All access control entries. A clone is cheap.
 #[derive(Debug, Clone, Default)]
 pub struct AclTable {
-    by_id: PersistentMap<Uuid, Arc<AccessControlEntry>>,
-    by_texts: PersistentMap<Rotation, ()>,
+    by_id: SmallNodes<Uuid, Arc<AccessControlEntry>>,
+    by_texts: SmallNodes<Rotation, ()>,
 }
 
 impl PartialEq for AclTable {
@@ -66,7 +69,7 @@ impl PartialEq for AclTable {
 }
 
 impl std::ops::Deref for AclTable {
-    type Target = PersistentMap<Uuid, Arc<AccessControlEntry>>;
+    type Target = SmallNodes<Uuid, Arc<AccessControlEntry>>;
 
     fn deref(&self) -> &Self::Target {
         &self.by_id

@@ -280,10 +280,9 @@ impl Topics {
         &'a self,
         older: &'a Self,
     ) -> impl Iterator<Item = &'a Arc<TopicImage>> {
-        let is_changed = |topic: &&Arc<TopicImage>| {
-            older.by_id(topic.id).is_none_or(|old| !Arc::ptr_eq(old, topic))
-        };
-        self.by_id.unshared(&older.by_id).map(|(_, topic)| topic).filter(is_changed)
+        self.by_id.unshared(&older.by_id).filter_map(|(_, topic, old)| {
+            old.is_none_or(|old| !Arc::ptr_eq(old, topic)).then_some(topic)
+        })
     }
 
     /// The number of topics.

@@ -54,6 +54,9 @@ message! {
     }
 }
 
+/// With this, `Arc` compares addresses before it reads the entries.
+impl Eq for AccessControlEntry {}
+
 impl DelegationToken {
     /// Whether the token can neither be used nor renewed any more.
     #[must_use]

@@ -25,6 +25,7 @@ pub(super) struct Question<'a> {
 /// An entry without its principal and its resource.
 #[derive(Debug)]
 struct Rule {
+    id: Uuid,
     hosts: Option<Hosts>,
     operation: i8,
     allows: bool,
@@ -46,23 +47,39 @@ impl Rule {
     }
 }
 
-/// By the ids of their entries. Never empty.
-type Rules = BTreeMap<Uuid, Rule>;
+/// By ascending id. Most have one rule, for which a tree would allocate ten times the memory on every shard.
+type Rules = Vec<Rule>;
 
 fn decides(rules: &Rules, question: Question<'_>, allows: bool) -> bool {
-    rules.values().any(|rule| rule.allows == allows && rule.applies_to(question))
+    rules.iter().any(|rule| rule.allows == allows && rule.applies_to(question))
 }
 
-/// The rules for one type of resource, by name and by prefix.
+/// Returns whether any rule is left.
+fn set_rule(rules: &mut Rules, entry: &AccessControlEntry, exists: bool) -> bool {
+    match (rules.binary_search_by_key(&entry.id, |rule| rule.id), exists) {
+        (Err(at), true) => {
+            let (hosts, allows) = (Hosts::parse(&entry.host), entry.permission_type == acl::ALLOW);
+            rules.reserve_exact(1);
+            rules.insert(at, Rule { id: entry.id, hosts, operation: entry.operation, allows });
+        }
+        (Ok(at), false) => drop(rules.remove(at)),
+        _ => unreachable!("the index removes the entries that it has before it adds others"),
+    }
+    !rules.is_empty()
+}
+
+type ByName<T> = BTreeMap<Box<[u8]>, T>;
+
+/// The rules for one type of resource, or their numbers, by name and by prefix.
 #[derive(Debug, Default)]
-struct Patterns {
-    literal: BTreeMap<Vec<u8>, Rules>,
-    prefixed: BTreeMap<Vec<u8>, Rules>,
+struct Patterns<T = Rules> {
+    literal: ByName<T>,
+    prefixed: ByName<T>,
 }
 
-impl Patterns {
+impl<T> Patterns<T> {
     /// The rules of all prefixes of `name`. Each step skips the patterns that differ from it at the same byte.
-    fn of_prefixes<'a>(&'a self, name: &'a [u8]) -> impl Iterator<Item = &'a Rules> {
+    fn of_prefixes<'a>(&'a self, name: &'a [u8]) -> impl Iterator<Item = &'a T> {
         let mut end = Bound::Included(name);
         std::iter::from_fn(move || {
             loop {
@@ -78,31 +95,38 @@ impl Patterns {
         })
     }
 
-    fn of_name<'a>(&'a self, name: &'a [u8]) -> impl Iterator<Item = &'a Rules> {
+    fn of_name<'a>(&'a self, name: &'a [u8]) -> impl Iterator<Item = &'a T> {
         let literal = [name, acl::WILDCARD.as_bytes()].map(|name| self.literal.get(name));
         literal.into_iter().flatten().chain(self.of_prefixes(name))
     }
 }
 
-/// Patterns by the code of their resource type.
+/// Patterns with the code of their resource type.
 #[derive(Debug, Default)]
-struct Resources(BTreeMap<i8, Patterns>);
+struct Resources<T = Rules>(Vec<(i8, Patterns<T>)>);
 
-impl Resources {
-    fn set(&mut self, entry: &AccessControlEntry, exists: bool) {
-        let patterns = self.0.entry(entry.resource_type).or_default();
+impl<T: Default> Resources<T> {
+    fn get(&self, kind: ResourceType) -> Option<&Patterns<T>> {
+        self.0.iter().find(|(code, _)| *code == kind.code()).map(|(_, patterns)| patterns)
+    }
+
+    /// Changes the value for the pattern of `entry`, and removes it if `change` returns false.
+    fn change(&mut self, entry: &AccessControlEntry, change: impl FnOnce(&mut T) -> bool) {
+        let found = self.0.iter().position(|(code, _)| *code == entry.resource_type);
+        let at = found.unwrap_or_else(|| {
+            self.0.reserve_exact(1);
+            self.0.push((entry.resource_type, Patterns::default()));
+            self.0.len() - 1
+        });
+        let (_, patterns) = &mut self.0[at];
         let by_name = match entry.pattern_type {
             acl::LITERAL => &mut patterns.literal,
             _ => &mut patterns.prefixed,
         };
         let name = entry.resource_name.as_str().as_bytes();
-        let rules = by_name.entry(name.to_vec()).or_default();
-        if exists {
-            let (hosts, allows) = (Hosts::parse(&entry.host), entry.permission_type == acl::ALLOW);
-            rules.insert(entry.id, Rule { hosts, operation: entry.operation, allows });
-        } else if rules.remove(&entry.id).is_some() && rules.is_empty() {
+        if !change(by_name.entry(name.into()).or_default()) {
             by_name.remove(name);
-            self.0.retain(|_, other| !other.literal.is_empty() || !other.prefixed.is_empty());
+            self.0.retain(|(_, other)| !other.literal.is_empty() || !other.prefixed.is_empty());
         }
     }
 }
@@ -114,8 +138,8 @@ pub(super) struct AclIndex {
     /// Increases with every change of an entry.
     generation: u64,
     by_user: BTreeMap<String, Resources>,
-    /// The entries of all principals, also of other types than `User`.
-    all: Resources,
+    /// Counts the entries of all principals, also of other types than `User`.
+    all: Resources<usize>,
 }
 
 impl AclIndex {
@@ -138,17 +162,20 @@ impl AclIndex {
 
     fn set(&mut self, entry: &AccessControlEntry, exists: bool) {
         self.generation += 1;
-        self.all.set(entry, exists);
+        self.all.change(entry, |count| {
+            *count = if exists { *count + 1 } else { *count - 1 };
+            *count > 0
+        });
         let Some(user) = entry.principal.strip_prefix("User:") else { return };
         let resources = self.by_user.entry(user.to_owned()).or_default();
-        resources.set(entry, exists);
+        resources.change(entry, |rules| set_rule(rules, entry, exists));
         if resources.0.is_empty() {
             self.by_user.remove(user);
         }
     }
 
     fn of_principal(&self, user: &str, kind: ResourceType) -> Option<&Patterns> {
-        self.by_user.get(user)?.0.get(&kind.code())
+        self.by_user.get(user)?.get(kind)
     }
 
     fn of_user(&self, user: &str, kind: ResourceType) -> impl Iterator<Item = &Patterns> + Clone {
@@ -184,13 +211,13 @@ impl AclIndex {
         let of_alias = question.alias.and_then(|alias| self.of_principal(alias, kind));
         let own = self.of_user(question.user, kind).chain(of_alias);
         let mut rules = own.flat_map(|patterns| patterns.of_name(name.as_bytes())).flatten();
-        let (id, _) = rules.find(|(_, rule)| !rule.allows && rule.applies_to(question))?;
-        self.source.acls.get(id).cloned()
+        let rule = rules.find(|rule| !rule.allows && rule.applies_to(question))?;
+        self.source.acls.get(&rule.id).cloned()
     }
 
     /// Whether an entry of any principal applies to the resource.
     pub(super) fn protects(&self, kind: ResourceType, name: &str) -> bool {
-        let patterns = self.all.0.get(&kind.code());
+        let patterns = self.all.get(kind);
         patterns.is_some_and(|patterns| patterns.of_name(name.as_bytes()).next().is_some())
     }
 
@@ -207,12 +234,38 @@ impl AclIndex {
                     || (!(is_literal && name == wildcard) && by_prefix.any(denies))
             })
         };
-        let allows = |by_name: &BTreeMap<Vec<u8>, Rules>, is_literal| {
+        let allows = |by_name: &ByName<Rules>, is_literal| {
             let mut patterns = by_name.iter();
             patterns
                 .any(|(name, rules)| decides(rules, question, true) && !is_denied(name, is_literal))
         };
         !is_denied(wildcard, true)
             && own.clone().any(|own| allows(&own.literal, true) || allows(&own.prefixed, false))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_of_a_new_user_takes_less_than_a_kibibyte_until_it_is_removed() {
+        let entries = Vec::from_iter((0..1_000).map(|id| AccessControlEntry {
+            id: Uuid(id),
+            resource_type: acl::TOPIC,
+            resource_name: format!("events-{}", id / 2).into(),
+            pattern_type: acl::LITERAL,
+            principal: format!("User:service-{id}").into(),
+            ..Default::default()
+        }));
+        let mut index = AclIndex::default();
+        let added =
+            allocation_counter::measure(|| entries.iter().for_each(|it| index.set(it, true)));
+        assert!(added.bytes_current < 1_024 * 1_000, "{added:?}");
+        for (entry, is_shared) in entries.iter().zip([true, false].into_iter().cycle()) {
+            index.set(entry, false);
+            assert_eq!(index.protects(ResourceType::Topic, &entry.resource_name), is_shared);
+        }
+        assert!(index.by_user.is_empty() && index.all.0.is_empty());
     }
 }

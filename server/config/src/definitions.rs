@@ -3,6 +3,9 @@
 //! Names, types, defaults and validators are the same as in Kafka, except for [`DIFFERENCES`]. A test compares them with
 //! `kafka-4.3.1.tsv` and `kafka-4.4.0.tsv`, which were generated from Kafka's `AbstractKafkaConfig.CONFIG_DEF`.
 
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
 use Importance::{High, Low, Medium};
 use Validator::{
     Any, AtLeast, Between, DistinctList, GzipLevel, ListOf, NonEmpty, NonEmptyItems, NonNull,
@@ -370,5 +373,20 @@ pub fn all() -> impl Iterator<Item = &'static Definition> {
 /// Finds a setting by name.
 #[must_use]
 pub fn find(name: &str) -> Option<&'static Definition> {
-    all().find(|definition| definition.name == name)
+    static BY_NAME: LazyLock<BTreeMap<&str, &Definition>> =
+        LazyLock::new(|| all().map(|definition| (definition.name, definition)).collect());
+    BY_NAME.get(name).copied()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_name_has_one_definition() {
+        for definition in all() {
+            let found = find(definition.name);
+            assert!(found.is_some_and(|it| std::ptr::eq(it, definition)), "{}", definition.name);
+        }
+    }
 }

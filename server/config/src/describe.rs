@@ -186,16 +186,17 @@ fn broker_synonyms(config: &BrokerConfig, name: &str) -> Vec<ConfigSynonym> {
     synonyms.skip_while(|synonym| synonym.name != name).collect()
 }
 
-/// Describes all settings of a topic with these overrides, sorted by name.
+/// Describes the wanted settings of a topic with these overrides, sorted by name.
 #[must_use]
 pub fn describe_topic(
     config: &BrokerConfig,
     overrides: &BTreeMap<String, String>,
+    is_wanted: &dyn Fn(&str) -> bool,
 ) -> Vec<ConfigEntry> {
     let (topic, _ignored) = TopicConfig::parse_lenient(overrides, &config.topic_defaults);
     let shown = topic_config::DEFINITIONS
         .iter()
-        .filter(|def| !def.internal || overrides.contains_key(def.name));
+        .filter(|def| is_wanted(def.name) && (!def.internal || overrides.contains_key(def.name)));
     shown.map(|def| topic_entry(config, overrides, &topic, def)).collect()
 }
 
@@ -353,7 +354,9 @@ mod tests {
             ("segment.bytes".to_owned(), "1048576".to_owned()),
             ("cleanup.policy".to_owned(), " delete, compact ".to_owned()),
         ]);
-        let entries = describe_topic(&config, &overrides);
+        let entries = describe_topic(&config, &overrides, &|_| true);
+        let wanted = describe_topic(&config, &overrides, &|name| name == entries[3].name);
+        assert_eq!(wanted, entries[3..4]);
         let segment = entry(&entries, "segment.bytes");
         assert_eq!(
             (segment.value.as_deref(), segment.source),
@@ -381,6 +384,7 @@ mod tests {
         assert!(entries.is_sorted_by_key(|entry| &entry.name));
         assert_eq!(entries.len(), 33);
         let bad = BTreeMap::from([("no".to_owned(), String::new())]);
-        assert_eq!(describe_topic(&config, &bad), describe_topic(&config, &BTreeMap::new()));
+        let describe = |overrides| describe_topic(&config, overrides, &|_| true);
+        assert_eq!(describe(&bad), describe(&BTreeMap::new()));
     }
 }

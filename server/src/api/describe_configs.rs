@@ -100,9 +100,7 @@ pub(super) async fn handle(
         if !configs.is_empty() {
             configs.extend(states.iter().filter(|it| asks_for(&resource, &it.name)).cloned());
         }
-        if let Some(keys) = resource.configuration_keys.filter(|keys| !keys.is_empty()) {
-            configs.retain(|config| keys.contains(&config.name));
-        }
+        configs.retain(|config| is_wanted(&resource, &config.name));
         DescribeConfigsResponseResource {
             error_code: error.code,
             error_message: error.message,
@@ -112,6 +110,12 @@ pub(super) async fn handle(
         }
     });
     DescribeConfigsResponse { results: results.collect(), ..DescribeConfigsResponse::default() }
+}
+
+/// A resource without keys wants all settings.
+fn is_wanted(resource: &DescribeConfigsRequestResource, name: &str) -> bool {
+    let keys = resource.configuration_keys.as_deref().unwrap_or_default();
+    keys.is_empty() || keys.iter().any(|key| key.as_str() == name)
 }
 
 fn asks_for(resource: &DescribeConfigsRequestResource, name: &str) -> bool {
@@ -200,7 +204,7 @@ fn describe(
                 .topics
                 .id_of(name)
                 .ok_or_else(|| ApiError::from_code(ErrorCode::UnknownTopicOrPartition))?;
-            Ok(response(describe_topic(config, &own)))
+            Ok(response(describe_topic(config, &own, &|name| is_wanted(resource, name))))
         }
         ResourceKind::BROKER if name.is_empty() => Ok(response(describe_broker_defaults(config))),
         ResourceKind::BROKER => {

@@ -113,6 +113,7 @@ async fn scenario(env: Env, root: PathBuf) -> String {
         outcome(env.rename(&at("e"), &at("c")).await)
     });
     record("names", names(&env, &at("c")).await);
+    check_batched_operations(&env, &at("batched")).await;
     record("sync dir", outcome(env.sync_dir(&at("c")).await));
     record("sync dir missing", outcome(env.sync_dir(&at("a")).await));
     record("remove a directory as a file", outcome(env.remove_file(&at("c/b")).await));
@@ -122,6 +123,23 @@ async fn scenario(env: Env, root: PathBuf) -> String {
     record("remove dir again", outcome(env.remove_dir(&at("c")).await));
     record("names", names(&env, &root).await);
     log
+}
+
+async fn check_batched_operations(env: &Env, root: &Path) {
+    let dirs = ["files", "empty"].map(|name| root.join(name));
+    for dir in &dirs {
+        env.create_dir(dir).await.unwrap();
+    }
+    for name in ["one", "two"] {
+        env.write_file_atomically(&dirs[0].join(name), Bytes::from("12345")).await.unwrap();
+    }
+    assert!(!env.remove_small_dir(root, u64::MAX).await.unwrap(), "it has directories");
+    assert!(!env.remove_small_dir(&dirs[0], 9).await.unwrap());
+    let listings = env.list_dirs(&dirs).await.unwrap();
+    assert_eq!(Vec::from_iter(listings.iter().map(Vec::len)), [2, 0]);
+    assert!(env.remove_small_dir(&dirs[0], 10).await.unwrap());
+    assert_eq!(outcome(env.remove_small_dir(&dirs[0], 10).await), "NotFound");
+    assert_eq!(outcome(env.list_dirs(&dirs).await), "NotFound");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -235,6 +235,11 @@ impl Env {
         Box::pin(async move { dispatch!(self, it => it.file_system().list_dir(path).await) })
     }
 
+    /// Like [`Env::list_dir`] for several directories, which share one turn of the helper thread.
+    pub fn list_dirs<'a>(&'a self, paths: &'a [PathBuf]) -> PathOperation<'a, Vec<Vec<DirEntry>>> {
+        Box::pin(async move { dispatch!(self, it => it.file_system().list_dirs(paths).await) })
+    }
+
     /// Removes a file.
     pub fn remove_file<'a>(&'a self, path: &'a Path) -> PathOperation<'a, ()> {
         Box::pin(async move { dispatch!(self, it => it.file_system().remove_file(path).await) })
@@ -243,6 +248,17 @@ impl Env {
     /// Removes a directory with everything in it.
     pub fn remove_dir<'a>(&'a self, path: &'a Path) -> PathOperation<'a, ()> {
         Box::pin(async move { dispatch!(self, it => it.file_system().remove_dir(path).await) })
+    }
+
+    /// Removes a directory if it has only files, of at most `bytes_max` together. Returns false if it has changed nothing.
+    pub fn remove_small_dir<'a>(
+        &'a self,
+        path: &'a Path,
+        bytes_max: u64,
+    ) -> PathOperation<'a, bool> {
+        Box::pin(async move {
+            dispatch!(self, it => it.file_system().remove_small_dir(path, bytes_max).await)
+        })
     }
 
     /// Renames a file or directory. This is not durable before [`Env::sync_dir`] of both directories.

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -126,7 +126,11 @@ pub(super) async fn find_missing_logs(
     });
     let replicas: Vec<_> = replicas.filter(Replica::had_directory).collect();
     for replicas in replicas.chunks(CONCURRENT_OPENS_MAX) {
-        let checks = replicas.iter().map(|replica| replica.check(env, settings, broker));
+        let dirs = Vec::from_iter(replicas.iter().map(|replica| replica.dir(settings)));
+        // If one of them is missing or unreadable, each check lists its own.
+        let mut listings = env.list_dirs(&dirs).await.unwrap_or_default().into_iter();
+        let checks = replicas.iter().zip(&dirs);
+        let checks = checks.map(|(replica, dir)| replica.check(env, broker, dir, listings.next()));
         for (replica, missing) in replicas.iter().zip(join_all(checks).await) {
             // Opening the partition reports a directory that cannot be read.
             if let (Ok(Some(missing)), Some((_, now))) =
@@ -149,17 +153,23 @@ impl Replica<'_> {
         !self.ends.is_empty() || self.end_by_name.is_some() || !self.redo.is_empty()
     }
 
+    fn dir(&self, settings: &EngineSettings) -> PathBuf {
+        settings.log_dir(self.log_dir).join(directory_name(&self.topic, self.id.partition))
+    }
+
     /// Describes the replica's log if it is missing.
     async fn check(
         &self,
         env: &Env,
-        settings: &EngineSettings,
         broker: &RecoveredBrokerState,
+        dir: &Path,
+        listing: Option<Vec<DirEntry>>,
     ) -> Result<Option<MissingPartition>, BootError> {
-        let dir =
-            settings.log_dir(self.log_dir).join(directory_name(&self.topic, self.id.partition));
-        let has_segments = list_if_present(env, &dir).await?.iter().any(is_segment);
-        let stored = read_partition_metadata(env, &dir).await?;
+        let has_segments = match listing {
+            Some(files) => files.iter().any(is_segment),
+            None => list_if_present(env, dir).await?.iter().any(is_segment),
+        };
+        let stored = read_partition_metadata(env, dir).await?;
         let is_of_other_topic = stored.is_some_and(|stored| stored.topic_id != self.id.topic_id);
         if has_segments && !is_of_other_topic {
             return Ok(None);

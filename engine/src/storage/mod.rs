@@ -94,6 +94,8 @@ struct Inner {
     /// Held for one operation on a small file or a directory, never while waiting for anything else.
     directory_permits: Semaphore,
     removal_permits: Semaphore,
+    /// For deleted partitions whose files are removed one by one.
+    large_dir_removals: Semaphore,
     /// Writes that no append waits for take turns, so that commits wait for one of them at most.
     background_writes: Semaphore,
     /// Followers that are behind have permits of their own, so that they cannot take all `write_permits`.
@@ -176,6 +178,7 @@ impl Storage {
             write_permits: Semaphore::new(budget.writes),
             directory_permits: Semaphore::new(budget.directory_operations),
             removal_permits: Semaphore::new(limits::CONCURRENT_REMOVALS_MAX),
+            large_dir_removals: Semaphore::new(limits::CONCURRENT_REMOVALS_MAX),
             background_writes: Semaphore::new(1),
             checkpoint_writers: CheckpointWriters::default(),
             shared_flush: SharedFlush::default(),

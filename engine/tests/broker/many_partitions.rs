@@ -56,12 +56,16 @@ async fn run_round(client: SimClient, round: i64) {
         let records = single_record(BatchOptions::default(), now_ms, None, Some(&value)).unwrap();
         items.push(AppendItem { partition: id, records });
     }
+    append_all(&client, items, round).await;
+}
+
+async fn append_all(client: &SimClient, items: Vec<AppendItem>, offset: i64) {
     let origin = AppendOrigin::Client { zstd_allowed: true };
     let reply = client
         .call(0, Append { items: items.into(), acks: Acks::All, timeout_ms: 30_000, origin })
         .await;
     for result in reply.results {
-        assert_eq!(result.map(|appended| appended.base_offset), Ok(round));
+        assert_eq!(result.map(|appended| appended.base_offset), Ok(offset));
     }
 }
 
@@ -115,6 +119,30 @@ fn creation_shutdown_start_and_recovery_need_less_than_one_flush_per_partition()
     assert_eq!((has_index(0), has_index(1)), (true, false));
     start_round(&sim, 2);
     check("start");
+}
+
+#[test]
+fn a_clean_start_reads_a_small_segment_once() {
+    let [few, many] = [1, 1 + PARTITIONS].map(|count| {
+        let sim = Sim::new(4);
+        let fill = move |client: SimClient| async move {
+            create_with(client.clone(), count).await;
+            let (first, now_ms) = (partition(&client, TOPIC), client.env().wall_ms());
+            for partition in 0..count {
+                let records = single_record(BatchOptions::default(), now_ms, None, None).unwrap();
+                let item = AppendItem { partition: TopicPartition { partition, ..first }, records };
+                append_all(&client, vec![item], 0).await;
+            }
+        };
+        let ((), signals, ended) = run_broker(&sim, settings(1), fill);
+        stop(&sim, &signals, &ended, 1);
+        let earlier = sim.op_kinds().len();
+        run_broker(&sim, settings(1), move |client| create_with(client, count));
+        sim.op_kinds()[earlier..].iter().filter(|kind| **kind == OpKind::Read).count()
+    });
+    // The other reads are of `partition.metadata`, twice, and of the leader epochs.
+    let each = (many - few) as f64 / f64::from(PARTITIONS);
+    assert!((each - 4.0).abs() < 0.1, "{each} reads for each partition");
 }
 
 /// The files of all partitions, with their contents.

@@ -103,7 +103,7 @@ impl BlockingThread {
     }
 
     async fn run_boxed(&self, job: Job<AnyResult>) -> io::Result<AnyResult> {
-        let (result_sender, result) = mpsc::channel();
+        let (result_sender, result) = mpsc::sync_channel(1);
         // The thread signals the end of the job through an eventfd.
         let done = Arc::new(self.ring.retry(async || sys::eventfd()).await?);
         let signal = Arc::clone(&done);

@@ -2,6 +2,7 @@
 
 #![expect(unsafe_code, reason = "the kernel reads paths")]
 
+use std::borrow::Borrow;
 use std::ffi::CString;
 use std::fs::File;
 use std::io;
@@ -11,7 +12,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rustix::fs::{IFlags, fstatfs, ioctl_getflags, ioctl_setflags, statfs};
+use rustix::fs::{
+    AtFlags, Dir, FileType, IFlags, Mode, OFlags, fstatfs, ioctl_getflags, ioctl_setflags, statat,
+    statfs, unlinkat,
+};
 
 use super::blocking::BlockingThread;
 use super::core::Ring;
@@ -300,15 +304,20 @@ impl FileSystem {
         self.run_blocking(path, list).await
     }
 
+    /// See [`crate::Env::list_dirs`].
+    pub(crate) async fn list_dirs(&self, paths: &[PathBuf]) -> io::Result<Vec<Vec<DirEntry>>> {
+        self.run_blocking(paths, |paths| paths.iter().map(|path| list(path)).collect()).await
+    }
+
     /// Runs a job that opens files or directories on the helper thread.
-    async fn run_blocking<T: Send + 'static>(
+    async fn run_blocking<P: ToOwned<Owned: Send + 'static> + ?Sized, T: Send + 'static>(
         &self,
-        path: &Path,
-        job: fn(&Path) -> io::Result<T>,
+        path: &P,
+        job: impl Fn(&P) -> io::Result<T> + Copy + Send + 'static,
     ) -> io::Result<T> {
         let run = async || {
-            let path = path.to_path_buf();
-            self.blocking.run(move || job(&path)).await?
+            let path = path.to_owned();
+            self.blocking.run(move || job(path.borrow())).await?
         };
         self.ring.retry(run).await
     }
@@ -334,6 +343,11 @@ impl FileSystem {
     /// The system's error.
     pub async fn remove_dir(&self, path: &Path) -> io::Result<()> {
         self.run_blocking(path, |path| std::fs::remove_dir_all(path)).await
+    }
+
+    /// See [`crate::Env::remove_small_dir`].
+    pub(crate) async fn remove_small_dir(&self, path: &Path, bytes_max: u64) -> io::Result<bool> {
+        self.run_blocking(path, move |path| remove_if_small(path, bytes_max)).await
     }
 
     /// Gives a file a second name.
@@ -400,4 +414,25 @@ fn list(path: &Path) -> io::Result<Vec<DirEntry>> {
     }
     entries.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(entries)
+}
+
+fn remove_if_small(path: &Path, bytes_max: u64) -> io::Result<bool> {
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let mut dir = Dir::new(rustix::fs::open(path, flags, Mode::empty())?)?;
+    let (mut files, mut bytes) = (Vec::new(), 0);
+    while let Some(entry) = dir.read().transpose()? {
+        if [c".", c".."].contains(&entry.file_name()) {
+            continue;
+        }
+        let stat = statat(dir.fd()?, entry.file_name(), AtFlags::SYMLINK_NOFOLLOW)?;
+        bytes += stat.st_size.unsigned_abs();
+        if bytes > bytes_max || FileType::from_raw_mode(stat.st_mode) != FileType::RegularFile {
+            return Ok(false);
+        }
+        files.push(entry);
+    }
+    for file in files {
+        unlinkat(dir.fd()?, file.file_name(), AtFlags::empty())?;
+    }
+    std::fs::remove_dir(path).map(|()| true)
 }

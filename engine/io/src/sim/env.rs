@@ -480,6 +480,14 @@ impl SimEnv {
         Ok(entries.into_iter().map(entry).collect())
     }
 
+    pub(crate) async fn list_dirs(&self, paths: &[PathBuf]) -> io::Result<Vec<Vec<DirEntry>>> {
+        let mut listings = Vec::new();
+        for path in paths {
+            listings.push(self.list_dir(path).await?);
+        }
+        Ok(listings)
+    }
+
     pub(crate) async fn remove_file(&self, path: &Path) -> io::Result<()> {
         let work = |world: &World, path: &Path| world.disk.borrow_mut().remove_file(path);
         run_simple_op(&self.world, OpKind::Remove, path, work).await
@@ -488,6 +496,19 @@ impl SimEnv {
     pub(crate) async fn remove_dir(&self, path: &Path) -> io::Result<()> {
         let _descriptor = self.descriptor().await?;
         let work = |world: &World, path: &Path| world.disk.borrow_mut().remove_tree(path);
+        run_simple_op(&self.world, OpKind::Remove, path, work).await
+    }
+
+    pub(crate) async fn remove_small_dir(&self, path: &Path, bytes_max: u64) -> io::Result<bool> {
+        let _descriptor = self.descriptor().await?;
+        let work = move |world: &World, path: &Path| {
+            let (mut disk, mut bytes) = (world.disk.borrow_mut(), 0);
+            for (_, node) in disk.list(path)? {
+                let Node::File(inode) = node else { return Ok(false) };
+                bytes += disk.size(inode)?;
+            }
+            if bytes > bytes_max { Ok(false) } else { disk.remove_tree(path).map(|()| true) }
+        };
         run_simple_op(&self.world, OpKind::Remove, path, work).await
     }
 

@@ -6,11 +6,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_base::inject_fault;
-use millrace_base::limits::BLOCK_BYTES;
 use millrace_formats::types::{LeaderEpoch, Offset};
 use millrace_io::EnvFile;
-use millrace_io::File;
-use millrace_io::memory::align_down;
 
 use crate::log::file_names::{FileKind, PartitionDirectoryName};
 use crate::log::index::IndexRules;
@@ -499,25 +496,10 @@ impl Storage {
         &self,
         segment: ScannedSegment<EnvFile>,
     ) -> Result<OpenSegment, StorageError> {
-        let block = align_down(segment.valid_end);
-        let partial_block = match &segment.file {
-            Some(file) if segment.valid_end > block => {
-                let read = file.read_at(block, BLOCK_BYTES).await;
-                let bytes = read.map_err(|error| read_error("read", &segment.path, error))?;
-                let len = usize::try_from(segment.valid_end - block).unwrap_or_default();
-                let partial_block = bytes.get(..len).ok_or_else(|| {
-                    let reason = format!("the file ends before position {}", segment.valid_end);
-                    corruption_error("read", &segment.path, reason)
-                })?;
-                if inject_fault!(DropLastPartialBlock) {
-                    Bytes::from(vec![0; partial_block.len()])
-                } else {
-                    // A copy, so that the read buffer is released.
-                    Bytes::copy_from_slice(partial_block)
-                }
-            }
-            _ => Bytes::new(),
-        };
+        let mut partial_block = segment.partial_block().await?;
+        if !partial_block.is_empty() && inject_fault!(DropLastPartialBlock) {
+            partial_block = Bytes::from(vec![0; partial_block.len()]);
+        }
         let timestamps = (segment.max_timestamp, segment.first_timestamp);
         let modified_ms = segment.modified_ms().await?;
         let end = segment.valid_end;

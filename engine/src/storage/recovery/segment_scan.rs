@@ -3,7 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use millrace_base::limits::{BATCH_BYTES_MAX, BLOCK_BYTES, READ_BYTES_MAX};
+use millrace_base::limits::{
+    BATCH_BYTES_MAX, BLOCK_BYTES, READ_BYTES_MAX, UNINDEXED_SEGMENT_BYTES_MAX,
+};
 use millrace_formats::record::batch::BatchHeader;
 use millrace_formats::record::layout::CRC;
 use millrace_formats::types::{Offset, ProducerId, TimestampMs};
@@ -46,10 +48,12 @@ pub struct ScannedSegment<F> {
     /// The same file, open. None if only the write-ahead log has the segment.
     pub file: Option<F>,
     pub file_bytes: u64,
-    /// The file contains only zeros from here on. None before the first scan.
+    /// The file contains only zeros from here on. None before the first scan, and for a small file.
     written_end: Option<u64>,
     /// End of the valid content, including patches.
     pub valid_end: u64,
+    /// The end of a scan that has found only valid batches, and their bytes in the last block.
+    last_block: Option<(u64, Bytes)>,
     /// Why the scan ended there.
     pub stop: StopReason,
     pub index: SegmentIndex,
@@ -121,6 +125,7 @@ impl<F: File> ScannedSegment<F> {
             file_bytes,
             written_end: None,
             valid_end: 0,
+            last_block: None,
             stop: StopReason::CleanEnd,
             index: SegmentIndex::new(base_offset, rules),
             aborted: Vec::new(),
@@ -172,10 +177,13 @@ impl<F: File> ScannedSegment<F> {
         let to = self.find_written_end(&file).await?;
         let mut scanner = self.scanner();
         let mut held: Option<HeldBatch> = None;
-        let mut at = self.valid_end;
+        let (mut at, mut last_block) = (self.valid_end, None);
         while at < to {
             let chunk = read_chunk(&file, &self.path, at, to).await?;
             at += chunk.len() as u64;
+            let block = chunk.len().checked_sub(at as usize % BLOCK_BYTES);
+            // A copy, so that the read buffer is released.
+            last_block = block.map(|block| (at, Bytes::copy_from_slice(&chunk[block..])));
             let mut differing = None;
             let wants_more = scanner.feed(&chunk, |batch| {
                 differing = differing.or(expected.filter(|record| differs(&batch, record)));
@@ -205,7 +213,26 @@ impl<F: File> ScannedSegment<F> {
             StopReason::CleanEnd if self.valid_end < self.file_bytes => StopReason::ZeroTail,
             stop => stop,
         };
+        // Otherwise a patch may replace some of these bytes.
+        self.last_block = last_block.filter(|(end, _)| *end == self.valid_end);
         Ok(())
+    }
+
+    /// The valid content of the last block. The file must have been repaired.
+    pub(super) async fn partial_block(&self) -> Result<Bytes, StorageError> {
+        let block = align_down(self.valid_end);
+        match (&self.last_block, &self.file) {
+            (Some((end, bytes)), _) if *end == self.valid_end => Ok(bytes.clone()),
+            (_, Some(file)) if self.valid_end > block => {
+                let bytes = read_chunk(file, &self.path, block, self.valid_end).await?;
+                if block + (bytes.len() as u64) < self.valid_end {
+                    let reason = format!("the file ends before position {}", self.valid_end);
+                    return Err(corruption_error("read", &self.path, reason));
+                }
+                Ok(Bytes::copy_from_slice(&bytes))
+            }
+            _ => Ok(Bytes::new()),
+        }
     }
 
     /// The error for a file whose valid batches contradict the write-ahead log.
@@ -245,7 +272,8 @@ impl<F: File> ScannedSegment<F> {
 
     /// Finds out where the data in the file ends. Reserved space can be as large as the content and need not be read.
     async fn find_written_end(&mut self, file: &F) -> Result<u64, StorageError> {
-        if self.written_end.is_none() {
+        // Reading a small file costs less than asking the helper thread.
+        if self.written_end.is_none() && self.file_bytes > UNINDEXED_SEGMENT_BYTES_MAX.get() {
             let end = file.written_end().await;
             let end = end.map_err(|error| storage_error("find the data in", &self.path, error))?;
             self.written_end = Some(end);

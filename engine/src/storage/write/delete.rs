@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_lite::future;
-use millrace_base::limits::FULL_DISK_RETRY_MS;
+use millrace_base::limits::{FULL_DISK_RETRY_MS, REMOVAL_STEP_BYTES};
 use millrace_formats::types::{Nanos, Offset, Uuid};
 use millrace_io::taken_names::wait_for_removals;
 
@@ -252,7 +252,17 @@ pub(crate) async fn delete_partition(
     drop(running);
     let Some(target) = target.flatten() else { return };
     storage.0.disk_pressure.delay_deletion(storage.env(), at).await;
-    let files = storage.in_turn(storage.env().list_dir(&target)).await.unwrap_or_default();
+    let remove = async { storage.env().remove_small_dir(&target, REMOVAL_STEP_BYTES.get()).await };
+    // After an error, the second attempt reports it.
+    if !storage.in_turn(remove).await.unwrap_or(false) {
+        // Unlike the queue for files, this one does not wake its waiters periodically.
+        let _permit = storage.0.large_dir_removals.acquire().await;
+        Box::pin(remove_large_dir(storage, &target)).await;
+    }
+}
+
+async fn remove_large_dir(storage: &Storage, target: &Path) {
+    let files = storage.in_turn(storage.env().list_dir(target)).await.unwrap_or_default();
     // The other files are small.
     for file in files
         .iter()
@@ -261,7 +271,7 @@ pub(crate) async fn delete_partition(
         // If this fails, removing the directory does, too.
         drop(storage.remove_gradually(&file.path, || false).await);
     }
-    if let Err(error) = none_if_missing(storage.in_turn(storage.env().remove_dir(&target)).await) {
+    if let Err(error) = none_if_missing(storage.in_turn(storage.env().remove_dir(target)).await) {
         tracing::warn!(path = %target.display(), %error,
             "cannot remove the directory of a deleted partition");
     }

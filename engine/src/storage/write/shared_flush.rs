@@ -26,19 +26,45 @@ use crate::storage::{Storage, storage_error};
 pub struct SharedFlush<F> {
     /// `None` if the file system cannot be flushed as a whole.
     file_system: OnceCell<Option<FileSystem<F>>>,
-    /// Held while the file system is examined or flushed.
-    turn: Semaphore,
+    /// Their turn is also held while the file system is examined.
+    whole: Rounds,
+    /// The flushes of the log directory alone.
+    names: Rounds,
     /// Each job that shares flushes has a clone.
     sharing_jobs: Rc<()>,
     jobs_min: Cell<usize>,
-    started: Cell<u64>,
-    completed: Cell<u64>,
     /// A later flush proves nothing about one that has failed.
     failure: OnceCell<StorageError>,
-    /// The same turn and counts for flushes of the log directory alone.
-    names_turn: Semaphore,
-    names_started: Cell<u64>,
-    names_completed: Cell<u64>,
+}
+
+/// Flushes that run one at a time. The jobs that arrive during one share the next.
+struct Rounds {
+    turn: Semaphore,
+    started: Cell<u64>,
+    completed: Cell<u64>,
+}
+
+impl Rounds {
+    fn new() -> Self {
+        Self { turn: Semaphore::new(1), started: Cell::new(0), completed: Cell::new(0) }
+    }
+
+    /// Waits for a flush that begins after this call. Unless another job does it, runs `prepare` and then `flush`.
+    async fn join<E>(
+        &self,
+        prepare: impl AsyncFnOnce() -> Result<(), E>,
+        flush: impl AsyncFnOnce() -> Result<(), E>,
+    ) -> Result<(), E> {
+        let earlier = self.started.get();
+        let _turn = self.turn.acquire().await;
+        if self.completed.get() <= earlier {
+            prepare().await?;
+            self.started.update(|started| started + 1);
+            flush().await?;
+            self.completed.set(self.started.get());
+        }
+        Ok(())
+    }
 }
 
 struct FileSystem<F> {
@@ -51,15 +77,11 @@ impl<F> Default for SharedFlush<F> {
     fn default() -> Self {
         Self {
             file_system: OnceCell::new(),
-            turn: Semaphore::new(1),
+            whole: Rounds::new(),
+            names: Rounds::new(),
             sharing_jobs: Rc::default(),
             jobs_min: Cell::new(SHARED_FLUSH_JOBS_MIN.get()),
-            started: Cell::new(0),
-            completed: Cell::new(0),
             failure: OnceCell::new(),
-            names_turn: Semaphore::new(1),
-            names_started: Cell::new(0),
-            names_completed: Cell::new(0),
         }
     }
 }
@@ -130,17 +152,10 @@ impl Flushes {
 }
 
 impl Storage {
-    /// Makes the names in the log directory durable. The jobs that arrive during one flush share the next.
+    /// Makes the names in the log directory durable.
     pub(super) async fn flush_log_dir(&self) -> io::Result<()> {
-        let SharedFlush { names_turn, names_started, names_completed, .. } = &self.0.shared_flush;
-        let earlier = names_started.get();
-        let _turn = names_turn.acquire().await;
-        if names_completed.get() <= earlier {
-            names_started.set(names_started.get() + 1);
-            self.in_turn(self.env().sync_dir(self.log_dir())).await?;
-            names_completed.set(names_started.get());
-        }
-        Ok(())
+        let flush = async || self.in_turn(self.env().sync_dir(self.log_dir())).await;
+        self.0.shared_flush.names.join(async || Ok(()), flush).await
     }
 
     /// Whether so many jobs are running that they should share flushes. A job asks before it waits for anything.
@@ -162,7 +177,7 @@ impl Storage {
     async fn begin_sharing(&self, dir: &Path) -> Option<Rc<()>> {
         let shared = &self.0.shared_flush;
         if shared.file_system.get().is_none() {
-            let _turn = shared.turn.acquire().await;
+            let _turn = shared.whole.turn.acquire().await;
             if shared.file_system.get().is_none() {
                 let opened = Box::pin(self.open_file_system()).await.unwrap_or_else(|error| {
                     tracing::info!(log_dir = %self.log_dir().display(), %error,
@@ -183,7 +198,7 @@ impl Storage {
         }
         let is_first = || Rc::strong_count(&shared.sharing_jobs) == 1;
         if is_first() {
-            let _turn = shared.turn.acquire().await;
+            let _turn = shared.whole.turn.acquire().await;
             // This takes the errors that other files have had meanwhile. No job depends on it.
             if is_first()
                 && let Err(error) = Box::pin(self.env().sync_file_system(&file_system.file)).await
@@ -211,23 +226,18 @@ impl Storage {
         let (env, shared) = (self.env(), &self.0.shared_flush);
         let file_system = shared.file_system.get().and_then(Option::as_ref);
         let file = &file_system.expect("jobs share flushes only if that is possible").file;
-        let needed = shared.started.get() + 1;
-        let _turn = shared.turn.acquire().await;
-        if shared.completed.get() < needed && shared.failure.get().is_none() {
+        let prepare = async || {
+            shared.failure.get().cloned().map_or(Ok(()), Err)?;
             env.sleep_until(env.now().plus_ms(SHARED_FLUSH_DELAY_MS.get())).await;
-            shared.started.update(|started| started + 1);
-            match Box::pin(env.sync_file_system(file)).await {
-                Ok(()) => shared.completed.set(shared.started.get()),
-                Err(error) => {
-                    let failure = storage_error("flush the file system of", self.log_dir(), error);
-                    // Jobs are repeated after a full disk, and would then trust what this flush has lost.
-                    shared.failure.get_or_init(|| StorageError { is_full: false, ..failure });
-                }
-            }
-        }
-        match shared.failure.get() {
-            Some(failure) if shared.completed.get() < needed => Err(failure.clone()),
-            _ => Ok(()),
-        }
+            Ok(())
+        };
+        let flush = async || {
+            Box::pin(env.sync_file_system(file)).await.map_err(|error| {
+                let failure = storage_error("flush the file system of", self.log_dir(), error);
+                // Jobs are repeated after a full disk, and would then trust what this flush has lost.
+                shared.failure.get_or_init(|| StorageError { is_full: false, ..failure }).clone()
+            })
+        };
+        shared.whole.join(prepare, flush).await
     }
 }

@@ -183,7 +183,10 @@ impl DiskMonitor {
     /// Notes that the shard allocates space. Returns its log directory if the free space should be measured afterwards.
     pub(crate) fn note_allocation(&mut self, now: Nanos, bytes: u64) -> Option<usize> {
         self.taken_bytes = self.taken_bytes.saturating_add(bytes);
-        if now < self.next_measurement && self.taken_bytes < self.free_bytes / MEASURE_DIVISOR {
+        // A full disk cannot get fuller. Under a quota it seems to have space, and each such result causes a pass over all partitions.
+        let has_taken_much =
+            self.free_bytes > 0 && self.taken_bytes >= self.free_bytes / MEASURE_DIVISOR;
+        if now < self.next_measurement && !has_taken_much {
             return None;
         }
         (self.next_measurement, self.taken_bytes) = (now.plus_ms(MEASURE_INTERVAL_MS), 0);
@@ -233,5 +236,14 @@ mod tests {
         health.join_cluster();
         let mut monitor = DiskMonitor::new(health, 2);
         assert!(monitor.take_remote_failure().is_none(), "the controllers have the metadata log");
+    }
+
+    #[test]
+    fn writes_to_a_full_disk_share_a_measurement() {
+        let mut monitor = DiskMonitor::new(DiskHealth::new(1, Wakers::new(Vec::new())), 0);
+        monitor.report_full();
+        assert_eq!(monitor.take_free_bytes(), Some(0));
+        let times = (0..2 * MEASURE_INTERVAL_MS).map(|ms| Nanos::default().plus_ms(ms));
+        assert_eq!(times.filter_map(|now| monitor.note_allocation(now, 4096)).count(), 2);
     }
 }

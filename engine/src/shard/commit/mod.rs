@@ -263,7 +263,7 @@ impl Shard {
     /// Ends an iteration of the event loop: commits what was appended, unless a commit is running.
     pub fn end_iteration(&mut self, now: Clock, effects: &mut Vec<Effect>) {
         // In this order: appends that wait for the memory released here are not woken separately.
-        self.reclaim_memory(effects);
+        self.reclaim_memory(now.monotonic, effects);
         self.retry_deferred_appends(now, effects);
         self.retry_deferred_replications(now, effects);
         self.report_leaders(effects);

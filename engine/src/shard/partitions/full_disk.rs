@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millrace_base::limits::FULL_DISK_RETRY_MS;
+use millrace_base::limits::{FULL_DISK_RETRY_MS, MEMORY_RECLAIM_FLUSHES_MAX};
 use millrace_formats::types::{Nanos, TopicPartition};
 
 use crate::partition::append::Clock;
@@ -18,6 +18,7 @@ pub(in crate::shard) struct FullDisk {
     /// Each blocked partition reports the full disk, but the passes over all partitions begin at this time at the earliest.
     next_retention: Nanos,
     next_trim: Nanos,
+    next_search: Nanos,
 }
 
 impl FullDisk {
@@ -45,6 +46,18 @@ impl FullDisk {
 
     pub fn blocked(&self) -> impl Iterator<Item = TopicPartition> {
         self.retry_at.keys().copied()
+    }
+
+    /// How many partitions an iteration may examine to find some that are not blocked. Each retry causes an iteration, so only a few of
+    /// them pass over many blocked partitions.
+    pub fn search_limit(&mut self, now: Nanos) -> usize {
+        if self.retry_at.len() > MEMORY_RECLAIM_FLUSHES_MAX {
+            if now < self.next_search {
+                return MEMORY_RECLAIM_FLUSHES_MAX;
+            }
+            self.next_search = now.plus_ms(FULL_DISK_RETRY_MS / 2);
+        }
+        usize::MAX
     }
 
     pub fn next_retry(&self) -> Nanos {
@@ -86,6 +99,24 @@ impl Shard {
             } else {
                 self.flush_if_large(id, 1, effects);
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_blocked_partitions_are_searched_twice_between_their_retries() {
+        let many = MEMORY_RECLAIM_FLUSHES_MAX as i32 + 1;
+        for (blocked, searches) in [(many - 1, FULL_DISK_RETRY_MS as usize), (many, 2)] {
+            let mut disk = FullDisk::default();
+            for partition in 0..blocked {
+                disk.block(Nanos(0), TopicPartition { topic_id: Default::default(), partition });
+            }
+            let limits = (0..FULL_DISK_RETRY_MS).map(|ms| disk.search_limit(Nanos(0).plus_ms(ms)));
+            assert_eq!(limits.filter(|limit| *limit == usize::MAX).count(), searches);
         }
     }
 }

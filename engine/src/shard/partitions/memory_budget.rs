@@ -129,7 +129,7 @@ impl Shard {
     /// Once three quarters of the budget are used, releases the oldest cached records first, and then starts to
     /// write records that only memory and the write-ahead log hold. Commits wait for the same disk, so it writes only a few partitions
     /// at a time unless memory is nearly full.
-    pub(in crate::shard) fn reclaim_memory(&mut self, effects: &mut Vec<Effect>) {
+    pub(in crate::shard) fn reclaim_memory(&mut self, now: Nanos, effects: &mut Vec<Effect>) {
         for keep in [TAIL_CACHE_BYTES.get(), 0] {
             if !self.is_reclaiming_memory() {
                 return;
@@ -151,9 +151,10 @@ impl Shard {
         } else {
             return;
         };
+        let candidates = self.commits.pinning_wal().take(self.full_disk.search_limit(now));
         let can_flush =
             |id: &TopicPartition| self.partition(*id).is_some() && !self.full_disk.blocks(*id);
-        let ids: Vec<_> = self.commits.pinning_wal().filter(can_flush).take(flushes).collect();
+        let ids: Vec<_> = candidates.filter(can_flush).take(flushes).collect();
         for id in ids {
             self.flush_to_reclaim(id, effects);
         }

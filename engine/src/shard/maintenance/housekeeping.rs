@@ -80,9 +80,7 @@ pub(in crate::shard) const IDLE_PARTITIONS: Timer = Timer {
     deadline: |shard| shard.housekeeping.idle.get(),
     run: |shard, now, effects| {
         shard.housekeeping.idle.clear();
-        shard.flush_idle(now, effects);
-        shard.measure_indexes();
-        shard.report_returnable_space(now.monotonic, effects);
+        shard.survey_partitions(now.monotonic, effects);
         // Some memory stays in use for logs that get records from time to time, such as the metadata log.
         if shard.memory.bytes() < IDLE_FREE_BYTES {
             shard.pool.release_idle(IDLE_FREE_BYTES);
@@ -91,17 +89,34 @@ pub(in crate::shard) const IDLE_PARTITIONS: Timer = Timer {
 };
 
 impl Shard {
+    /// Finds the idle partitions, and measures what grows with each append, in one pass.
+    fn survey_partitions(&mut self, now: Nanos, effects: &mut Vec<Effect>) {
+        let (mut idle, mut index_bytes) = (Vec::new(), 0);
+        // Records will get this space although it is not free now. Idle partitions are about to free theirs.
+        let mut returnable_bytes = self.optional_wal_bytes();
+        for partition in self.open_partitions() {
+            index_bytes += partition.index_bytes();
+            if now.ms_since(partition.last_append) >= IDLE_MS {
+                let is_settled = partition.memory_bytes() == 0 && !partition.needs_flush_or_trim();
+                idle.extend((!is_settled && !partition.is_dirty()).then_some(partition.id));
+            } else if !partition.has_reserved_space() {
+                returnable_bytes += partition.preallocated_bytes();
+            }
+        }
+        self.flush_idle(now, &idle, effects);
+        self.set_index_bytes(index_bytes);
+        effects.push(Effect::ReturnableSpace(returnable_bytes));
+    }
+
     /// Writes the tails of idle partitions to their segments, truncates the files to their content, and
     /// releases their memory unless consumers still read from it and other partitions have enough.
-    fn flush_idle(&mut self, now: Clock, effects: &mut Vec<Effect>) {
+    fn flush_idle(&mut self, now: Nanos, idle: &[TopicPartition], effects: &mut Vec<Effect>) {
         let cache_bytes_max = self.cache_bytes_max();
-        let is_recent = |time: Nanos| now.monotonic.ms_since(time) < IDLE_MS;
-        for (id, slot) in self.partitions.iter_mut() {
-            let PartitionState::Open(partition) = slot else { continue };
-            let is_settled = partition.memory_bytes() == 0 && !partition.needs_flush_or_trim();
-            if is_settled || is_recent(partition.last_append) || partition.is_dirty() {
+        let is_recent = |time: Nanos| now.ms_since(time) < IDLE_MS;
+        for id in idle {
+            let Some(PartitionState::Open(partition)) = self.partitions.get_mut(id) else {
                 continue;
-            }
+            };
             let keeps_cache = partition.last_cache_hit.is_some_and(is_recent)
                 && self.memory.bytes() <= cache_bytes_max;
             if partition.can_write() && partition.needs_flush_or_trim() {

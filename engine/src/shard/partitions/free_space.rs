@@ -1,8 +1,7 @@
 //! Keeps the space that holds no records in proportion to the free space, so that records can fill the disk. Segments
 //! follow it too, so that retention can free a full disk.
 
-use millrace_base::limits::{IDLE_MS, WAL_FILE_BYTES};
-use millrace_formats::types::Nanos;
+use millrace_base::limits::WAL_FILE_BYTES;
 
 use crate::shard::commit::flush::flush_and_trim;
 use crate::shard::event::{Effect, Job};
@@ -34,15 +33,6 @@ impl Shard {
         let share = bytes / FREE_SPACE_DIVISOR / shards;
         self.limit_wal(share);
         self.limit_preallocation(share, effects);
-    }
-
-    /// Reports the space that records will get although it is not free now. Idle partitions are about to free theirs.
-    pub(in crate::shard) fn report_returnable_space(&self, now: Nanos, effects: &mut Vec<Effect>) {
-        let written = self.open_partitions().filter(|it| now.ms_since(it.last_append) < IDLE_MS);
-        let preallocated =
-            written.filter(|it| !it.has_reserved_space()).map(|it| it.preallocated_bytes());
-        effects
-            .push(Effect::ReturnableSpace(preallocated.sum::<u64>() + self.optional_wal_bytes()));
     }
 
     /// Divides this many bytes among the partitions that are being written, and truncates the files that are much further ahead.

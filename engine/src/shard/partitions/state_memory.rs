@@ -22,9 +22,9 @@ impl Shard {
         has_room
     }
 
-    /// Measures the indexes, which grow with each append, and limits them.
-    pub(in crate::shard) fn measure_indexes(&mut self) {
-        self.memory.index_bytes = self.open_partitions().map(Partition::index_bytes).sum();
+    /// Notes the measured size of the indexes, and limits them.
+    pub(in crate::shard) fn set_index_bytes(&mut self, bytes: usize) {
+        self.memory.index_bytes = bytes;
         self.limit_indexes();
     }
 

@@ -7,6 +7,7 @@
 mod acl_index;
 mod administrative;
 mod audit;
+mod shared_index;
 mod standard;
 
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use millrace_metadata::configs::ResourceKind;
 use millrace_metadata::record::AccessControlEntry;
 pub(super) use standard::Grants;
 
+pub(crate) use self::shared_index::SharedAclIndex;
 use super::{NodeContext, Peer, RequestContext, permissions};
 use crate::protocol::{ApiKey, ErrorCode};
 use crate::sasl::as_java_reads;
@@ -118,9 +120,10 @@ pub trait Authorizer {
 }
 
 /// The authorizer of `authorizer.class.name` for the shard of `client`.
-pub(super) fn configured_authorizer(
+pub(crate) fn configured_authorizer(
     client: &ShardClient,
     config: &BrokerConfig,
+    index: SharedAclIndex,
 ) -> Option<Box<dyn Authorizer>> {
     let mut own = config.authorizer.clone()?;
     // A configured name also matches its ISO 8859-1 spelling, unless that spelling is a separate user.
@@ -131,7 +134,7 @@ pub(super) fn configured_authorizer(
     let names = own.super_users.iter().filter(|name| !is_separate(name));
     let of_java: Vec<_> = names.map(|name| as_java_reads(name)).collect();
     own.super_users.extend(of_java);
-    Some(Box::new(standard::StandardAuthorizer::new(client.clone(), own)))
+    Some(Box::new(standard::StandardAuthorizer::new(client.clone(), own, index)))
 }
 
 impl<'a> Resource<'a> {

@@ -17,7 +17,7 @@ use millrace_metadata::broker_config::BrokerOverrides;
 use millrace_metadata::configs::Configs;
 
 use super::activity::Activity;
-use super::authorization::{AuditLog, Authorizer, configured_authorizer};
+use super::authorization::{AuditLog, Authorizer, SharedAclIndex, configured_authorizer};
 use super::auto_create::Creations;
 use super::conditions::NodeConditions;
 use super::fetch::SpareLists;
@@ -204,7 +204,7 @@ impl NodeContext {
         let is_watched =
             config.console.is_enabled && (config.admin.is_some() || config.cluster.is_some());
         Self {
-            authorizer: configured_authorizer(&client, &config),
+            authorizer: configured_authorizer(&client, &config, SharedAclIndex::default()),
             audit: AuditLog::default(),
             node_logins: NodeLogins::default(),
             activity: if is_watched { Activity::new(client.shards()) } else { Activity::default() },

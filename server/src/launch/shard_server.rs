@@ -21,6 +21,7 @@ use super::engine_settings::engine_settings;
 use super::listeners::Addresses;
 use super::promotion::Promotion;
 use super::{LaunchError, certificates, startup_topics, token_keys};
+use crate::api::authorization::{SharedAclIndex, configured_authorizer};
 use crate::api::{
     Broker, MetadataOwner, Service, deliver_markers, mirrors, node_logins, on_shard,
     serve_other_shards,
@@ -50,6 +51,7 @@ pub struct ServerTemplate {
     config: Arc<BrokerConfig>,
     quotas: Arc<ConnectionQuotas>,
     limits: Arc<ConnectionLimits>,
+    acls: SharedAclIndex,
     budgets: SharedBudgets,
     /// By log directory, of which there are at most as many as shards.
     follower_budgets: Vec<SharedBudgets>,
@@ -82,6 +84,7 @@ impl ServerTemplate {
         let template = Self {
             quotas: Arc::new(ConnectionQuotas::new(descriptors_max).with_listeners(&config)),
             limits: Arc::new(ConnectionLimits::resolve(&config.network)),
+            acls: SharedAclIndex::default(),
             budgets: SharedBudgets::default(),
             follower_budgets: (0..shards).map(|_| SharedBudgets::default()).collect(),
             fetch_sessions: FetchSessions::new(
@@ -173,6 +176,7 @@ impl ServerTemplate {
         broker.node.metadata_owner = metadata_owner(&broker);
         let request_memory = share_memory(&mut broker, &self.budgets, &self.follower_budgets);
         broker.request_memory = request_memory.clone();
+        broker.node.authorizer = configured_authorizer(&broker.client, &broker.config, self.acls);
         broker.fetch_sessions = self.fetch_sessions;
         let broker = Rc::new(broker);
         let acceptor = Rc::new(Acceptor {

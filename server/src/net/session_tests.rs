@@ -147,7 +147,7 @@ fn buffer_of_a_large_frame_grows_with_the_received_bytes() {
         session.return_buffer(buffer);
     }
     assert_eq!(received, frame_bytes + 4, "also the last bytes are received directly");
-    assert!(is_begin(&session.next_step().unwrap()));
+    assert!(!session.has_partial_frame(), "the last step has begun the request");
 }
 
 #[test]

@@ -47,7 +47,7 @@ impl Rule {
     }
 }
 
-/// By ascending id. Most have one rule, for which a tree would allocate ten times the memory on every shard.
+/// By ascending id. Most have one rule, for which a tree would allocate ten times the memory.
 type Rules = Vec<Rule>;
 
 fn decides(rules: &Rules, question: Question<'_>, allows: bool) -> bool {
@@ -131,7 +131,7 @@ impl<T: Default> Resources<T> {
     }
 }
 
-/// The index of one shard.
+/// The index of all entries.
 #[derive(Debug, Default)]
 pub(super) struct AclIndex {
     source: Arc<AccessControl>,

@@ -1,4 +1,4 @@
-//! The authorizer that decides as Kafka's `StandardAuthorizer` does, from the ACLs in the metadata of its shard.
+//! The authorizer that decides as Kafka's `StandardAuthorizer` does, from the ACLs in the metadata.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,10 +6,12 @@ use std::sync::Arc;
 
 use millrace_config::authorizer::AuthorizerConfig;
 use millrace_engine::rpc::ShardClient;
+use millrace_metadata::access::AccessControl;
 use millrace_metadata::acl;
 use millrace_metadata::record::AccessControlEntry;
 
 use super::acl_index::{AclIndex, Question};
+use super::shared_index::SharedAclIndex;
 use super::{Authorizer, Operation, Resource, ResourceType};
 use crate::api::{Peer, permissions};
 use crate::protocol::ApiKey;
@@ -33,12 +35,18 @@ pub struct Grants {
 pub(super) struct StandardAuthorizer {
     client: ShardClient,
     config: AuthorizerConfig,
-    index: RefCell<AclIndex>,
+    index: SharedAclIndex,
+    /// What this shard has last passed to the index.
+    indexed: RefCell<Arc<AccessControl>>,
 }
 
 impl StandardAuthorizer {
-    pub(super) fn new(client: ShardClient, config: AuthorizerConfig) -> Self {
-        Self { client, config, index: RefCell::default() }
+    pub(super) fn new(
+        client: ShardClient,
+        config: AuthorizerConfig,
+        index: SharedAclIndex,
+    ) -> Self {
+        Self { client, config, index, indexed: RefCell::default() }
     }
 
     fn decide(&self, index: &AclIndex, question: Question<'_>, resource: Resource<'_>) -> bool {
@@ -58,27 +66,31 @@ impl Authorizer for StandardAuthorizer {
             return true;
         }
         let user = client.principal().name.as_str();
-        let mut index = self.index.borrow_mut();
         // A shard starts its server after it has the metadata. If that ever changed, missing ACLs must not look like no ACLs.
         let is_loaded = self.client.with_image(|image| {
-            index.update(&image.access);
+            if !Arc::ptr_eq(&self.indexed.borrow(), &image.access) {
+                self.index.update(image);
+                self.indexed.replace(Arc::clone(&image.access));
+            }
             image.provenance.offset >= 0
         });
         // A denial for an address could not be applied to a client whose address is unknown.
         let Some(address) = client.address.filter(|_| is_loaded) else { return false };
         let question = Question { user, alias: client.alias(), address, operation };
+        let decide = || self.index.read(|index| self.decide(index, question, resource));
         let (Resource::Topic(topic), Operation::Read | Operation::Write) = (resource, operation)
         else {
-            return self.decide(&index, question, resource);
+            return decide();
         };
         let (mut grants, bit) = (client.grants.borrow_mut(), 1 << operation as u16);
-        if grants.generation != index.generation() {
-            *grants = Grants { generation: index.generation(), topics: BTreeMap::new() };
+        let generation = self.index.generation();
+        if grants.generation != generation {
+            *grants = Grants { generation, topics: BTreeMap::new() };
         }
         if grants.topics.get(topic).is_some_and(|granted| granted & bit != 0) {
             return true;
         }
-        let is_allowed = self.decide(&index, question, resource);
+        let is_allowed = decide();
         if is_allowed && grants.topics.len() < GRANTS_MAX && topic.len() <= TOPIC_NAME_BYTES_MAX {
             *grants.topics.entry(topic.into()).or_default() |= bit;
         }
@@ -94,7 +106,7 @@ impl Authorizer for StandardAuthorizer {
         let user = client.principal().name.as_str();
         let question =
             Question { user, alias: client.alias(), address: client.address?, operation };
-        self.index.borrow().denial(question, resource.resource_type(), resource.name())
+        self.index.read(|index| index.denial(question, resource.resource_type(), resource.name()))
     }
 
     fn is_super_user(&self, client: &Peer) -> bool {

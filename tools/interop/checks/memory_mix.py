@@ -176,7 +176,8 @@ class EmulatedContainer:
         self.machine = VirtualMachine(context.work, platform.machine(), [Millrace.binary], processors=2)
         self.machine.connect_directly()
         self.bootstrap, self.admin = stack.enter_context(self.machine).bootstrap, f"{ADDRESS}:9644"
-        self.start = functools.partial(self.machine.start_broker, limit_mib, {**settings, "millrace.admin.listener": self.admin})
+        admin = {"millrace.admin.listener": self.admin, "millrace.admin.remote.access": "all"}
+        self.start = functools.partial(self.machine.start_broker, limit_mib, {**settings, **admin})
         self.start()
 
     def restart(self, is_crash: bool) -> None:
@@ -244,6 +245,7 @@ def survives(kind: type[Container | EmulatedContainer], limit_mib: int, shards: 
         found = [value for _, value in confluent.read_partitions(broker, LEDGER, 1)[0]]
         expect(found == ledger.sent and not broker.failure(), f"{len(found)} of {len(ledger.sent)} records. {broker.failure()}")
         context.note(f"peak {sum(peak.values()) // MIB} MiB: " + ", ".join(f"{use} {size // MIB}" for use, size in peak.items()))
+        expect("other" in peak, "the metrics have never been available")
         expect(sum(peak.values()) < limit_mib * MIB, f"with its sockets, the broker has exceeded the limit: {peak}")
 
 

@@ -61,7 +61,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut result = Ok(());
     for_each_batch(&logs, |batch| {
         if result.is_ok() {
-            result = collector.add_batch(batch.header, batch.bytes);
+            result = collector.add_batch(batch.header, batch.bytes, u64::MAX);
         }
     });
     result?;
@@ -76,7 +76,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let (mut left, mut result) = (Vec::new(), Ok(None));
     for_each_batch(&logs, |batch| {
         if result.is_ok() {
-            result = filter.filter(batch.header, batch.bytes, false, &mut left);
+            result = filter.filter(batch.header, batch.bytes, u64::MAX, false, &mut left);
         }
         if left.len() > CHUNK_BYTES {
             left.clear();

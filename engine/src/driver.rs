@@ -106,6 +106,7 @@ impl Driver {
         let turns = turns
             .map(|(work, all)| (work, all.of_shard(client.shard(), log_dir, peers().collect())));
         storage.share_cleaner_rate(signals.cleanings.running());
+        storage.share_decompression(&signals.decompression);
         storage.share_disk(&signals.disk_queues[log_dir], peers().count());
         storage.show_writes(&signals.write_progress[usize::from(client.shard())]);
         let prefaulter = Prefaulter::default();

@@ -9,6 +9,8 @@ mod background_turns;
 pub mod boot;
 #[cfg_attr(doc, doc(hidden))]
 pub mod compaction;
+#[cfg_attr(doc, doc(hidden))]
+pub mod decompression_budget;
 mod disk_health;
 #[cfg_attr(doc, doc(hidden))]
 pub mod driver;

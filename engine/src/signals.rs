@@ -14,6 +14,7 @@ use millrace_io::memory::lending::Lenders;
 use millrace_io::write_progress::WriteProgress;
 
 use crate::background_turns::BackgroundTurns;
+use crate::decompression_budget::DecompressionBudget;
 use crate::disk_health::DiskHealth;
 use crate::quota_usage::QuotaUsage;
 use crate::shard::follower_fetches::FollowerFetches;
@@ -36,6 +37,7 @@ pub struct BrokerSignals {
     pub activity: Activity,
     pub(crate) cleanings: BackgroundTurns,
     pub(crate) scrubs: BackgroundTurns,
+    pub(crate) decompression: DecompressionBudget,
     /// By log directory.
     pub(crate) disk_queues: Arc<[Arc<DiskQueues>]>,
     /// The epoch of the broker's registration in a cluster.
@@ -76,6 +78,7 @@ impl BrokerSignals {
             },
             cleanings: BackgroundTurns::new(shards, wakers.clone()),
             scrubs: BackgroundTurns::new(shards, wakers.clone()),
+            decompression: DecompressionBudget::default(),
             write_progress: (0..shards).map(|_| Arc::default()).collect(),
             disk_queues: (0..shards).map(|_| Arc::default()).collect(),
             watchdog: Watchdog {

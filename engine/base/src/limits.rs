@@ -18,6 +18,11 @@ pub const BATCH_BYTES_MAX: usize = 100 * 1024 * 1024;
 /// Largest decompressed size of a batch in bytes. A little more than the largest uncompressed batch.
 pub const DECOMPRESSED_BYTES_MAX: u64 = 128 * 1024 * 1024;
 
+/// The limits in bytes with which cleanings and conversions try to decompress a batch, one after the other. All but the first
+/// are granted from a budget of [`DECOMPRESSED_BYTES_MAX`] for the whole broker.
+pub const DECOMPRESSION_STEPS: [u64; 3] =
+    [4 * 1024 * 1024, 16 * 1024 * 1024, DECOMPRESSED_BYTES_MAX];
+
 /// Capacity of the queue to a shard for each other shard. If it is full, the sender waits.
 pub const SHARD_QUEUE_MESSAGES_MAX: Limit<usize> = Limit::new(4096, 128);
 /// Largest capacity of the queue to a shard, whose memory is resident.
@@ -206,7 +211,7 @@ pub const OFFSET_MAP_BYTES_MAX: Limit<usize> = Limit::new(usize::MAX, 256);
 /// The cleaner sorts at most this many keys at a time, which takes about a second and cannot be cancelled.
 pub const SORTED_RUN_ENTRIES_MAX: Limit<usize> = Limit::new(32 * 1024 * 1024, 16);
 
-/// The sorted keys of a cleaning take at most this part of the free disk space.
+/// The sorted keys of the running cleanings take at most this part of the free disk space.
 pub const SPILL_FREE_SPACE_DIVISOR: u64 = 2;
 
 /// Appends that wait for followers are checked at most this often for those that have timed out. Milliseconds.

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use millrace_base::limits::DECOMPRESSED_BYTES_MAX;
 use millrace_formats::record::batch::BatchHeader;
 use millrace_formats::record::batches::RecordBatch;
 use millrace_formats::record::compression::DecompressError;
@@ -68,11 +67,16 @@ impl<K: KeyIndex> KeyCollector<K> {
         &mut self.transactions
     }
 
-    /// Adds the next batch.
+    /// Adds the next batch, of which at most `limit` bytes are decompressed.
     ///
     /// # Errors
-    /// [`InvalidBatch`]
-    pub fn add_batch(&mut self, header: &BatchHeader, batch: &[u8]) -> Result<(), InvalidBatch> {
+    /// [`InvalidBatch`]. If the batch exceeds the limit, the call can be repeated with a higher one.
+    pub fn add_batch(
+        &mut self,
+        header: &BatchHeader,
+        batch: &[u8],
+        limit: u64,
+    ) -> Result<(), InvalidBatch> {
         if self.is_full {
             return Ok(());
         }
@@ -81,7 +85,7 @@ impl<K: KeyIndex> KeyCollector<K> {
             self.transactions.is_marker_obsolete(header, is_commit);
         } else if !self.transactions.is_aborted(header) && header.next_offset() > self.start_offset
         {
-            let decoded = RecordBatch::decode(header, batch, DECOMPRESSED_BYTES_MAX)?;
+            let decoded = RecordBatch::decode(header, batch, limit)?;
             for record in decoded.records() {
                 let record = record?;
                 let offset = record_offset(&decoded.header, &record);
@@ -215,15 +219,15 @@ impl RecordFilter {
     /// without records, so that the segment ends where the next one begins.
     ///
     /// # Errors
-    /// [`InvalidBatch`]
+    /// As for [`KeyCollector::add_batch`].
     pub fn filter(
         &mut self,
         header: &BatchHeader,
         batch: &[u8],
+        limit: u64,
         is_last: bool,
         out: &mut Vec<u8>,
     ) -> Result<Option<BatchHeader>, InvalidBatch> {
-        self.stats.records_read += u64::try_from(header.record_count).unwrap_or_default();
         let horizon = header.has_delete_horizon().then_some(header.base_timestamp);
         let is_horizon_over = horizon.is_some_and(|horizon| horizon <= self.rules.now_ms);
         let (is_removed, is_obsolete_marker) = if header.is_control() {
@@ -235,26 +239,25 @@ impl RecordFilter {
         };
         let is_kept_empty = is_last || self.is_last_of_producer(header);
         if is_removed {
+            self.stats.records_read += u64::try_from(header.record_count).unwrap_or_default();
             return Ok(is_kept_empty.then(|| write_empty(header, out)));
         }
         let stored = header;
-        let decoded = RecordBatch::decode(stored, batch, DECOMPRESSED_BYTES_MAX)?;
+        let decoded = RecordBatch::decode(stored, batch, limit)?;
         let header = &decoded.header;
-        // A wrapper was counted as one record.
-        self.stats.records_read +=
-            u64::try_from(header.record_count - stored.record_count).unwrap_or_default();
-        let mut kept = Vec::new();
+        let (mut verdicts, mut kept_count, mut can_expire) = (Vec::new(), 0, is_obsolete_marker);
         for record in decoded.records() {
             let record = record?;
-            if header.is_control() || self.is_kept(header, &record, is_horizon_over) {
-                kept.push(record);
-            }
+            let is_kept = header.is_control() || self.is_kept(header, &record, is_horizon_over);
+            verdicts.push(is_kept);
+            kept_count += usize::from(is_kept);
+            can_expire |= is_kept && record.value.is_none();
         }
-        if kept.is_empty() {
+        self.stats.records_read += verdicts.len() as u64;
+        self.stats.records_kept += kept_count as u64;
+        if kept_count == 0 {
             return Ok(is_kept_empty.then(|| write_empty(header, out)));
         }
-        self.stats.records_kept += kept.len() as u64;
-        let can_expire = is_obsolete_marker || kept.iter().any(|record| record.value.is_none());
         let needs_horizon = can_expire && horizon.is_none();
         let new_horizon = self.rules.now_ms.saturating_add(self.rules.delete_retention_ms);
         let horizon = if needs_horizon { Some(new_horizon) } else { horizon };
@@ -263,16 +266,19 @@ impl RecordFilter {
         }
         // As in Kafka, messages of older formats become batches of v2.
         let is_converted = header.is_legacy() && self.growth_bytes_left > 0;
-        if !needs_horizon && !is_converted && i32::try_from(kept.len()) == Ok(header.record_count) {
+        if !needs_horizon && !is_converted && kept_count == verdicts.len() {
             out.extend_from_slice(batch);
             return Ok(Some(*stored));
         }
-        let header = if header.is_legacy() && !is_last {
-            narrow_to_records(header, &mut kept)
+        // The records are parsed again, because a list of small ones would be ten times as large as they are.
+        let judged = decoded.records().zip(&verdicts);
+        let kept = judged.filter_map(|(record, is_kept)| record.ok().filter(|_| *is_kept));
+        let written = if header.is_legacy() && !is_last {
+            let (narrowed, kept) = narrow_to_records(header, kept);
+            write_retained(&narrowed, kept, horizon, out)?
         } else {
-            *header
+            write_retained(header, kept, horizon, out)?
         };
-        let written = write_retained(&header, &kept, horizon, out)?;
         self.growth_bytes_left = self
             .growth_bytes_left
             .saturating_sub(i64::from(written.batch_length - stored.batch_length));
@@ -307,6 +313,8 @@ impl RecordFilter {
     }
 }
 
+/// The offset of a record, within the range of its batch. As in Kafka, producers can store any offsets in an uncompressed batch.
 fn record_offset(header: &BatchHeader, record: &Record<'_>) -> Offset {
-    header.base_offset.saturating_add(i64::from(record.offset_delta))
+    let delta = record.offset_delta.min(header.last_offset_delta).max(0);
+    header.base_offset.saturating_add(i64::from(delta))
 }

@@ -24,7 +24,7 @@ pub const ENTRY_BYTES: usize = size_of::<Entry>();
 /// most. The rest is for the buffers of the merge.
 #[derive(Debug, Clone, Copy)]
 pub struct SortLimits {
-    /// How many records a cleaning covers at most, including those of the clean part.
+    /// A cleaning ends with the batch in which it reaches so many records, including those of the clean part.
     pub records_max: u32,
     run_entries: usize,
     buffers_bytes: usize,
@@ -38,7 +38,8 @@ impl SortLimits {
         let bytes = memory_bytes - buffers_bytes;
         let records = (bytes as u64).saturating_mul(8).min(disk_bytes / ENTRY_BYTES as u64);
         Self {
-            records_max: u32::try_from(records).unwrap_or(u32::MAX),
+            // This leaves numbers for the rest of that batch.
+            records_max: records.min(u64::from(u32::MAX / 2)) as u32,
             run_entries: (bytes / ENTRY_BYTES).clamp(1, SORTED_RUN_ENTRIES_MAX.get()),
             buffers_bytes,
         }
@@ -79,6 +80,8 @@ pub struct KeySorter {
     numbering: Numbering,
     run: Vec<Entry>,
     is_run_complete: bool,
+    /// Set only between batches, because the offsets within a batch do not tell the rewrite reliably which records were numbered.
+    is_full: bool,
     /// The entries that arrive until the caller has stored the complete run.
     overflow: Vec<Entry>,
 }
@@ -94,6 +97,7 @@ impl KeySorter {
             numbering: Numbering { latest_offset: -1, ..Numbering::default() },
             run: Vec::with_capacity(limits.run_entries),
             is_run_complete: false,
+            is_full: false,
             overflow: Vec::new(),
         }
     }
@@ -140,12 +144,12 @@ impl KeySorter {
 impl KeyIndex for KeySorter {
     fn insert(&mut self, key: &[u8], offset: Offset) -> bool {
         let number = self.numbering.records;
-        if number >= self.limits.records_max {
+        if self.is_full {
             return false;
         }
         self.numbering.records += 1;
-        self.numbering.clean_records += u32::from(offset < self.first_dirty_offset);
-        self.advance(offset);
+        let is_clean = offset < self.first_dirty_offset && number == self.numbering.clean_records;
+        self.numbering.clean_records += u32::from(is_clean);
         let entry = self.hasher.hash(key).as_u128() << u32::BITS | Entry::from(number);
         if self.is_run_complete {
             self.overflow.push(entry);
@@ -162,6 +166,7 @@ impl KeyIndex for KeySorter {
 
     fn advance(&mut self, offset: Offset) {
         self.numbering.latest_offset = self.numbering.latest_offset.max(offset);
+        self.is_full = self.numbering.records >= self.limits.records_max;
     }
 
     fn finish_segment(&mut self, next_offset: Offset) {

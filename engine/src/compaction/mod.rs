@@ -21,7 +21,7 @@ pub trait KeyIndex {
     #[must_use]
     fn insert(&mut self, key: &[u8], offset: Offset) -> bool;
 
-    /// Notes that the index covers all records up to `offset`.
+    /// Notes that the index covers all records up to `offset`, where a batch ends.
     fn advance(&mut self, offset: Offset);
 
     /// Notes that it covers a whole segment, after which the next one begins at `next_offset`.

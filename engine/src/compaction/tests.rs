@@ -61,7 +61,7 @@ impl Log {
     fn collect<K: KeyIndex>(&self, keys: K, start: Offset, mut on_batch: impl FnMut(&mut K)) -> K {
         let mut collector = KeyCollector::new(keys, Transactions::new(&self.aborted, 0), start);
         for batch in &self.batches {
-            collector.add_batch(&BatchHeader::parse(batch).unwrap(), batch).unwrap();
+            collector.add_batch(&BatchHeader::parse(batch).unwrap(), batch, u64::MAX).unwrap();
             on_batch(collector.keys());
         }
         collector.into_keys()
@@ -101,7 +101,7 @@ impl Log {
         for batch in &self.batches {
             let header = BatchHeader::parse(batch).unwrap();
             let mut out = Vec::new();
-            let kept = filter.filter(&header, batch, false, &mut out).unwrap();
+            let kept = filter.filter(&header, batch, u64::MAX, false, &mut out).unwrap();
             assert_eq!(kept.is_some(), !out.is_empty());
             cleaned.extend(kept.map(|_| Bytes::from(out)));
         }

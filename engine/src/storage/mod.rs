@@ -49,6 +49,7 @@ use scheduler::semaphore::{Acquire, Semaphore};
 use write::checkpoint_files::CheckpointWriters;
 use write::shared_flush::SharedFlush;
 
+use crate::decompression_budget::DecompressionBudget;
 use crate::log::offset_checkpoint::LogOffsets;
 use crate::shard::event::{Event, Job, StorageError, WrittenRange};
 
@@ -113,6 +114,7 @@ struct Inner {
     move_permits: Semaphore,
     /// See [`Storage::share_cleaner_rate`].
     cleanings: RefCell<Arc<AtomicUsize>>,
+    decompression: RefCell<DecompressionBudget>,
     /// Whether the segment checkpoints from before this start were removed.
     has_removed_checkpoints: Cell<bool>,
     /// See [`Storage::take_over_from_kafka`].
@@ -188,6 +190,7 @@ impl Storage {
             checkpoint_removal: Semaphore::new(1),
             move_permits: Semaphore::new(1),
             cleanings: RefCell::default(),
+            decompression: RefCell::default(),
             disk_queues: RefCell::default(),
             write_progress: OnceCell::new(),
             has_removed_checkpoints: Cell::new(false),
@@ -209,9 +212,30 @@ impl Storage {
         self.0.is_from_kafka.set(true);
     }
 
-    /// Makes a cleaning divide its I/O rate by this number of cleanings in the broker.
-    pub(crate) fn share_cleaner_rate(&self, cleanings: &Arc<AtomicUsize>) {
+    /// Makes a cleaning divide its I/O rate and its temporary disk space by this number of cleanings in the broker.
+    pub fn share_cleaner_rate(&self, cleanings: &Arc<AtomicUsize>) {
         self.0.cleanings.replace(Arc::clone(cleanings));
+    }
+
+    /// Makes this one of the shards that use `budget`.
+    pub fn share_decompression(&self, budget: &DecompressionBudget) {
+        self.0.decompression.replace(budget.clone());
+    }
+
+    /// Runs `work`, which decompresses at most `limit` bytes, once there is memory for them. It never runs at idle priority,
+    /// because producers may be waiting for that memory.
+    async fn decompress_within<T: Send + 'static>(
+        &self,
+        limit: u64,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
+        let _grant = if limit > millrace_base::limits::DECOMPRESSION_STEPS[0] {
+            let budget = self.0.decompression.borrow().clone();
+            Some(budget.grant(self.env(), limit).await)
+        } else {
+            None
+        };
+        self.env().compute_for_client(work).await
     }
 
     /// Makes this one of the `shards` that use its log directory.

@@ -2,10 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_engine::shard::event::{Compaction, CompactionSummary, Event, Job};
 use millrace_formats::record::batches::RecordBatches;
+use millrace_formats::record::records::Record;
+use millrace_formats::record::retain::write_retained;
 use millrace_formats::types::Offset;
 use millrace_io::Env;
 use millrace_io::sim::{Fault, FaultRule, OpKind, Sim};
@@ -21,16 +24,17 @@ const SPILL_FILE: &str = "millrace-cleaner-keys.tmp";
 
 /// Writes each key twice, in segments that are all sealed.
 async fn write_log(env: Env, keys: usize) -> TestShard {
+    write_changed_log(env, keys, |batch| batch).await
+}
+
+async fn write_changed_log(env: Env, keys: usize, change: impl Fn(Bytes) -> Bytes) -> TestShard {
     let started = TestShard::start(env, settings(false), Rc::default(), 1, COMPACTED_SEGMENT_BYTES);
     let mut shard = started.await.unwrap();
     let names: Vec<_> = (0..2 * keys).map(|number| format!("{:06}", number % keys)).collect();
     let batches = names.chunks(250).map(|names| (names, 4));
     for (names, value_bytes) in batches.chain([(&names[..1], 17_900)]) {
-        shard.append(&batch_of_keys(&shard.env, names, value_bytes, None));
-        shard.commit();
-        shard.wait_until_idle().await;
-        shard.flush(false);
-        shard.wait_until_idle().await;
+        let batch = change(batch_of_keys(&shard.env, names, value_bytes, None));
+        shard.write_through(&batch).await;
     }
     assert_eq!(shard.partition.active().base_offset, 2 * keys as Offset);
     shard
@@ -127,17 +131,44 @@ fn a_log_with_more_records_than_the_bitmap_is_cleaned_in_steps() {
 }
 
 #[test]
-fn the_sort_leaves_half_of_the_free_space() {
+fn wrong_offsets_within_batches_do_not_mislead_the_sort() {
+    // The first memory covers the whole log, and the second 3,360 records, which is within a batch.
+    for (memory_bytes, covered) in [(MEMORY_BYTES, 5_000), (480, 3_500)] {
+        for offset_delta in [0, 1_000_000, -1_000_000] {
+            let misnumber = move |bytes: Bytes| {
+                let batch = RecordBatches::new(&bytes).next().unwrap().unwrap();
+                let records = batch.records().map(|it| Record { offset_delta, ..it.unwrap() });
+                let mut out = Vec::new();
+                write_retained(&batch.header, records, None, &mut out).unwrap();
+                Bytes::from(out)
+            };
+            simulate(6, async move |env| {
+                let mut shard = write_changed_log(env, 2_500, misnumber).await;
+                let summary = shard.run_compaction(request(&shard, memory_bytes)).await.unwrap();
+                assert_eq!(summary.clean_offset, covered, "{offset_delta}");
+                let keys = records(&shard).await.into_iter().map(|(_, key)| key);
+                let latest = (covered - 2_500..5_000).map(|at| format!("{:06}", at % 2_500));
+                assert!(keys.eq(latest.map(String::into_bytes)), "{offset_delta}");
+            });
+        }
+    }
+}
+
+#[test]
+fn running_sorts_together_leave_half_of_the_free_space() {
     const FREE_BYTES: u64 = 640_000;
-    let sim = Sim::new(3);
-    let shard = sim.run(write_log(sim.env(0), 15_000)).expect("ends");
-    sim.set_disk_capacity(Some(1 << 40));
-    let env = sim.env(0);
-    let free = sim.run(async move { env.free_bytes(&partition_dir()).await }).expect("ends");
-    sim.set_disk_capacity(Some((1 << 40) - free.unwrap() + FREE_BYTES));
-    let summaries = sim.run(clean(shard, 1 << 18)).expect("ends");
-    assert_eq!(summaries[0].clean_offset as u64, FREE_BYTES / 2 / 16);
-    assert!(summaries.len() <= 3, "{summaries:?}");
+    for cleanings in [1_usize, 2] {
+        let sim = Sim::new(3);
+        let shard = sim.run(write_log(sim.env(0), 15_000)).expect("ends");
+        shard.storage.share_cleaner_rate(&Arc::new(cleanings.into()));
+        sim.set_disk_capacity(Some(1 << 40));
+        let env = sim.env(0);
+        let free = sim.run(async move { env.free_bytes(&partition_dir()).await }).expect("ends");
+        sim.set_disk_capacity(Some((1 << 40) - free.unwrap() + FREE_BYTES));
+        let summaries = sim.run(clean(shard, 1 << 18)).expect("ends");
+        assert_eq!(summaries[0].clean_offset as usize, FREE_BYTES as usize / 2 / 16 / cleanings);
+        assert!(summaries.len() <= 3 * cleanings, "{summaries:?}");
+    }
 }
 
 #[test]

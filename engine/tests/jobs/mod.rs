@@ -22,6 +22,8 @@ mod gradual_removal;
 #[cfg(test)]
 mod kafka_logs;
 #[cfg(test)]
+mod large_batches;
+#[cfg(test)]
 mod log_changes;
 #[cfg(test)]
 mod many_keys;

@@ -344,6 +344,15 @@ impl TestShard {
         }
     }
 
+    /// Appends a batch, and waits until it is in its segment.
+    pub async fn write_through(&mut self, records: &Bytes) {
+        self.append(records);
+        self.commit();
+        self.wait_until_idle().await;
+        self.flush(false);
+        self.wait_until_idle().await;
+    }
+
     pub fn is_committing(&self) -> bool {
         self.committing_to.is_some()
     }

@@ -21,7 +21,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "log partition_map wal",
             "compaction",
             "partition",
-            "quota_usage shard wakers",
+            "decompression_budget quota_usage shard wakers",
             "background_turns disk_health subscriptions",
             "signals",
             // A storage job executes an effect of the shard and returns the result as an event.

@@ -209,7 +209,7 @@ pub(super) fn put_record(
     headers: &[RecordHeader<'_>],
 ) -> Result<(), BatchTooLarge> {
     let (timestamp_delta, offset_delta) = deltas;
-    let body = body_bytes(timestamp_delta, offset_delta, key, value, headers);
+    let body = body_bytes(timestamp_delta, offset_delta, key, value, headers.iter().copied());
     let body = i32::try_from(body).map_err(|_| BatchTooLarge)?;
     let size = batch.len() + varlong_bytes(i64::from(body)) + body as usize;
     if i32::try_from(size).is_err() {
@@ -239,22 +239,24 @@ pub(super) fn write_header(header: &BatchHeader, batch: &mut [u8]) {
     }
 }
 
-fn body_bytes(
+/// The size of a record without the field that contains it.
+pub(super) fn body_bytes<'a>(
     timestamp_delta: i64,
     offset_delta: i32,
     key: Option<&[u8]>,
     value: Option<&[u8]>,
-    headers: &[RecordHeader<'_>],
+    headers: impl Iterator<Item = RecordHeader<'a>>,
 ) -> usize {
     let part = |bytes: Option<&[u8]>| {
         bytes.map_or(1, |b| varlong_bytes(b.len() as i64).saturating_add(b.len()))
     };
-    let headers_bytes: usize = headers.iter().map(|(k, v)| part(Some(k)) + part(*v)).sum();
+    let (count, headers_bytes) =
+        headers.fold((0, 0), |(count, bytes), (k, v)| (count + 1, bytes + part(Some(k)) + part(v)));
     1 + varlong_bytes(timestamp_delta)
         + varlong_bytes(i64::from(offset_delta))
         + part(key)
         + part(value)
-        + varlong_bytes(headers.len() as i64)
+        + varlong_bytes(count)
         + headers_bytes
 }
 

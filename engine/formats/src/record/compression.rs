@@ -72,7 +72,7 @@ pub enum DecompressError {
 /// The start of xerial's framing. Two version numbers follow.
 const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 const XERIAL_HEADER_BYTES: usize = 16;
-const XERIAL_BLOCK_BYTES: usize = 32 * 1024;
+pub(super) const XERIAL_BLOCK_BYTES: usize = 32 * 1024;
 /// The maximum compression ratio of a valid snappy block, in which a copy of 3 bytes yields at most
 /// 64 bytes.
 const SNAPPY_GROWTH_MAX: usize = 22;
@@ -81,12 +81,16 @@ const SNAPPY_GROWTH_MAX: usize = 22;
 const SNAPPY_BLOCK_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// The default of `compression.lz4.level`.
 const LZ4_DEFAULT_LEVEL: i32 = 9;
+/// The default of `compression.zstd.level`.
+const ZSTD_DEFAULT_LEVEL: i32 = 3;
 const LZ4_MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
 
 /// The flag of LZ4 frames whose blocks are independent. Kafka rejects other frames.
 const LZ4_INDEPENDENT_BIT: u8 = 0x20;
 /// The number of bytes by which [`decompress`] grows its output.
 const GROW_BYTES: usize = 64 * 1024;
+/// A larger output is measured before it is allocated, because a growing vector needs up to three times the memory. Bytes.
+const GROWN_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Decompresses a stream up to a size limit.
 pub struct Decompressor<'a> {
@@ -187,6 +191,13 @@ pub fn decompress(
     let mut filled = 0;
     loop {
         if out.len() == filled {
+            if filled == GROWN_BYTES_MAX {
+                while let count @ 1.. = stream.read(&mut out)? {
+                    filled += count;
+                }
+                drop((stream, out));
+                return decompress_exactly(codec, compressed, filled);
+            }
             out.resize(filled + GROW_BYTES, 0);
         }
         match stream.read(&mut out[filled..])? {
@@ -195,6 +206,24 @@ pub fn decompress(
         }
     }
     out.truncate(filled);
+    Ok(out)
+}
+
+/// Decompresses data that is known to yield `size` bytes.
+fn decompress_exactly(
+    codec: CompressionType,
+    compressed: &[u8],
+    size: usize,
+) -> Result<Vec<u8>, DecompressError> {
+    let mut stream = Decompressor::new(codec, compressed, size as u64)?;
+    let mut out = vec![0; size];
+    let mut filled = 0;
+    while filled < size {
+        match stream.read(&mut out[filled..])? {
+            0 => return Err(DecompressError::Malformed),
+            count => filled += count,
+        }
+    }
     Ok(out)
 }
 
@@ -213,19 +242,38 @@ pub fn compress(
     level: Option<i32>,
     plain: &[u8],
 ) -> Result<Vec<u8>, CompressError> {
-    let failed = |_: io::Error| CompressError(codec);
+    let compressed = if codec == CompressionType::Zstd {
+        // A stream would copy the input into its window.
+        zstd::bulk::compress(plain, level.unwrap_or(ZSTD_DEFAULT_LEVEL))
+    } else {
+        let mut out = Vec::with_capacity(plain.len() / 4);
+        compress_stream(codec, level, plain.len(), &mut out, |to| to.write_all(plain)).map(|()| out)
+    };
+    compressed.map_err(|_| CompressError(codec))
+}
+
+/// Like [`compress`], for the `plain_bytes` that `write` produces. Appends the result to `out`.
+pub(super) fn compress_stream(
+    codec: CompressionType,
+    level: Option<i32>,
+    plain_bytes: usize,
+    out: &mut Vec<u8>,
+    write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+) -> io::Result<()> {
     match codec {
-        CompressionType::None => Ok(plain.to_vec()),
+        CompressionType::None => {
+            out.reserve(plain_bytes);
+            write(out)
+        }
         CompressionType::Gzip => {
             let level = level.and_then(|l| u32::try_from(l).ok()).filter(|&l| l <= 9).unwrap_or(6);
             // Level 1 of zlib-rs has only fixed Huffman codes, which enlarge random data by 5 %. Its level 2 is like zlib's level 1.
             let level = if level == 1 { 2 } else { level };
-            let out = Vec::with_capacity(plain.len() / 4);
             let mut encoder = flate2::write::GzEncoder::new(out, flate2::Compression::new(level));
-            encoder.write_all(plain).map_err(failed)?;
-            encoder.finish().map_err(failed)
+            write(&mut encoder)?;
+            encoder.finish().map(drop)
         }
-        CompressionType::Snappy => compress_snappy(plain).ok_or(CompressError(codec)),
+        CompressionType::Snappy => write(&mut SnappyWriter::new(out)),
         CompressionType::Lz4 => {
             let mut encoder = lz4::EncoderBuilder::new()
                 .block_mode(lz4::BlockMode::Independent)
@@ -233,13 +281,17 @@ pub fn compress(
                 .block_checksum(lz4::liblz4::BlockChecksum::NoBlockChecksum)
                 .checksum(lz4::ContentChecksum::NoChecksum)
                 .level(lz4_frame_level(level))
-                .build(Vec::with_capacity(plain.len() / 4))
-                .map_err(failed)?;
-            encoder.write_all(plain).map_err(failed)?;
-            let (out, result) = encoder.finish();
-            result.map(|()| out).map_err(failed)
+                .build(out)?;
+            write(&mut encoder)?;
+            encoder.finish().1
         }
-        CompressionType::Zstd => zstd::bulk::compress(plain, level.unwrap_or(3)).map_err(failed),
+        CompressionType::Zstd => {
+            let mut encoder = zstd::Encoder::new(out, level.unwrap_or(ZSTD_DEFAULT_LEVEL))?;
+            // librdkafka would otherwise have to guess the size of its buffer.
+            encoder.set_pledged_src_size(Some(plain_bytes as u64))?;
+            write(&mut encoder)?;
+            encoder.finish().map(drop)
+        }
     }
 }
 
@@ -252,18 +304,33 @@ fn lz4_frame_level(level: Option<i32>) -> u32 {
     }
 }
 
-fn compress_snappy(plain: &[u8]) -> Option<Vec<u8>> {
-    let mut out = Vec::with_capacity(plain.len() / 2 + XERIAL_HEADER_BYTES);
-    out.extend_from_slice(&XERIAL_MAGIC);
-    out.extend_from_slice(&1_i32.to_be_bytes());
-    out.extend_from_slice(&1_i32.to_be_bytes());
-    let mut encoder = snap::raw::Encoder::new();
-    for block in plain.chunks(XERIAL_BLOCK_BYTES) {
-        let compressed = encoder.compress_vec(block).ok()?;
-        out.extend_from_slice(&u32::try_from(compressed.len()).ok()?.to_be_bytes());
-        out.extend_from_slice(&compressed);
+/// Writes xerial's framing. Each write becomes a block.
+struct SnappyWriter<'a> {
+    encoder: snap::raw::Encoder,
+    out: &'a mut Vec<u8>,
+}
+
+impl<'a> SnappyWriter<'a> {
+    fn new(out: &'a mut Vec<u8>) -> Self {
+        out.extend_from_slice(&XERIAL_MAGIC);
+        out.extend_from_slice(&1_i32.to_be_bytes());
+        out.extend_from_slice(&1_i32.to_be_bytes());
+        Self { encoder: snap::raw::Encoder::new(), out }
     }
-    Some(out)
+}
+
+impl Write for SnappyWriter<'_> {
+    fn write(&mut self, plain: &[u8]) -> io::Result<usize> {
+        let block = plain.get(..XERIAL_BLOCK_BYTES).unwrap_or(plain);
+        let compressed = self.encoder.compress_vec(block)?;
+        self.out.extend_from_slice(&(compressed.len() as u32).to_be_bytes());
+        self.out.extend_from_slice(&compressed);
+        Ok(block.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 fn read_some(reader: &mut impl Read, out: &mut [u8]) -> Result<usize, DecompressError> {

@@ -2,12 +2,13 @@
 
 use bytes::Bytes;
 
-use super::batch::BatchHeader;
-use super::builder::{BatchBuilder, BatchOptions, BatchTooLarge};
+use super::batch::{BatchHeader, TimestampType};
 use super::compression::CompressionType;
-use super::recompress::{RecompressError, recompress};
+use super::layout::{LOG_APPEND_TIME_BIT, TRANSACTIONAL_BIT};
+use super::recompress::RecompressError;
 use super::record_validator::RecordValidator;
-use super::records::{Records, decompress_records};
+use super::records::{Record, Records, decompress_records};
+use super::rewrite::{timestamp_of, write_batch};
 use super::validate::{
     BatchValidationError, InvalidBatchReason, ProduceRules, ValidatedBatch, check_header,
     codec_error, parse_single_batch,
@@ -54,37 +55,42 @@ pub fn convert_produce(
         _ => rules.decompressed_bytes_max,
     };
     let mut check = RecordValidator::new(&header, rules, now_ms);
-    let mut builder = BatchBuilder::new(BatchOptions {
-        producer_id: header.producer_id,
-        producer_epoch: header.producer_epoch,
-        base_sequence: header.base_sequence,
-        transactional: header.is_transactional(),
-        timestamp_type: rules.timestamp_type,
-        ..BatchOptions::default()
-    });
     let too_large =
         |size: usize| BatchValidationError::TooLarge { size: size as u64, max: bytes_max };
     let plain = decompress_records(&header, bytes, plain_bytes_max).map_err(codec_error)?;
     let is_compressed = header.compression_type() != Some(CompressionType::None);
     let mut records = Records::new(&plain, header.record_count);
+    let mut first_timestamp = None;
     while let (length, Some(record)) = (records.next_length(), records.next()) {
         if is_compressed {
             check.check_size(length)?;
         }
         let record = record.map_err(|error| check.invalid_record(error))?;
         let timestamp = check.check_record(record.timestamp_delta, record.key.is_some());
-        let headers: Vec<_> = record.headers.iter().collect();
-        builder
-            .push(timestamp, record.key, record.value, &headers)
-            .map_err(|BatchTooLarge| too_large(plain.len()))?;
+        first_timestamp.get_or_insert(timestamp);
     }
-    drop(plain);
     let validated = check.finish()?;
-    let plain = builder.finish();
-    let mut header = BatchHeader::parse(&plain).expect("a built batch has a valid header");
-    header.max_timestamp = validated.max_timestamp;
-    let batch = recompress(&plain, &header, target.codec, target.level, u64::MAX);
-    let batch = batch.map_err(|error| match error {
+    let time_bit = match rules.timestamp_type {
+        TimestampType::CreateTime => 0,
+        TimestampType::LogAppendTime => LOG_APPEND_TIME_BIT,
+    };
+    let converted = BatchHeader {
+        base_offset: 0,
+        partition_leader_epoch: -1,
+        attributes: (header.attributes & TRANSACTIONAL_BIT) | time_bit | target.codec.id(),
+        last_offset_delta: (header.record_count - 1).max(0),
+        base_timestamp: first_timestamp.unwrap_or(-1),
+        max_timestamp: validated.max_timestamp,
+        ..header
+    };
+    let numbered = Records::new(&plain, header.record_count).map_while(Result::ok).zip(0..);
+    let records = numbered.map(|(record, offset_delta)| Record {
+        timestamp_delta: timestamp_of(&header, &record).wrapping_sub(converted.base_timestamp),
+        offset_delta,
+        ..record
+    });
+    let mut batch = Vec::new();
+    write_batch(&converted, target.level, records, &mut batch).map_err(|error| match error {
         RecompressError::TooLarge => too_large(plain.len()),
         RecompressError::Decompress(_) | RecompressError::Compress(_) => {
             BatchValidationError::Invalid(InvalidBatchReason::Compression)
@@ -94,5 +100,6 @@ pub fn convert_produce(
         return Err(too_large(batch.len()));
     }
     let header = BatchHeader::parse(&batch).expect("a built batch has a valid header");
-    Ok((batch, ValidatedBatch { header, restamp: None, ..validated }))
+    batch.shrink_to_fit();
+    Ok((batch.into(), ValidatedBatch { header, restamp: None, ..validated }))
 }

@@ -190,6 +190,8 @@ pub(super) fn convert(
         return Ok((converted.header, converted.records));
     }
     let plain = decompress(&message, limit)?;
+    // A record is smaller than its message.
+    converted.records.reserve_exact(plain.len());
     let last = inner_messages(&plain).last().ok_or(DecompressError::Malformed)??;
     let shift = match header.magic {
         0 => Some(0),

@@ -15,6 +15,7 @@ mod record_validator;
 pub mod records;
 mod released;
 pub mod retain;
+mod rewrite;
 pub mod stream;
 pub mod validate;
 pub mod varint;

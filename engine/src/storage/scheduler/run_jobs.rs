@@ -4,8 +4,9 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use millrace_base::limits::DECOMPRESSION_STEPS;
 use millrace_formats::record::convert::convert_produce;
-use millrace_io::Env;
+use millrace_formats::record::validate::{BatchValidationError, ProduceRules};
 use millrace_io::taken_names::{Removal, wait_for_removals};
 
 use crate::partition::AppendError;
@@ -263,7 +264,7 @@ impl Storage {
             }
             (Job::Convert(conversion), _) => {
                 let partition = conversion.partition;
-                let result = convert(self.env(), *conversion).await;
+                let result = convert(self, *conversion).await;
                 Some(Event::Converted { partition, result })
             }
             (Job::CreateWalFile(file), _) => {
@@ -347,15 +348,25 @@ impl Storage {
 }
 
 /// Converts a batch on a helper thread, because compressing takes long.
-async fn convert(env: &Env, conversion: Conversion) -> Result<ConvertedBatch, AppendError> {
+async fn convert(storage: &Storage, conversion: Conversion) -> Result<ConvertedBatch, AppendError> {
     let Conversion { records, rules, target, now_ms, .. } = conversion;
-    let work = move || convert_produce(&records, &rules, target, now_ms);
-    let result = env.compute_for_client(work).await.map_err(|error| {
-        tracing::error!(%error, "cannot convert a batch to the compression of its topic");
-        AppendError::Storage
-    })?;
-    let (records, validated) = result?;
-    Ok(ConvertedBatch { records, validated })
+    let mut steps = DECOMPRESSION_STEPS.into_iter();
+    loop {
+        let limit = steps.next().unwrap_or_default().min(rules.decompressed_bytes_max);
+        let (records, limited) =
+            (records.clone(), ProduceRules { decompressed_bytes_max: limit, ..rules });
+        let work = move || convert_produce(&records, &limited, target, now_ms);
+        let result = storage.decompress_within(limit, work).await.map_err(|error| {
+            tracing::error!(%error, "cannot convert a batch to the compression of its topic");
+            AppendError::Storage
+        })?;
+        let exceeds_limit =
+            matches!(result, Err(BatchValidationError::TooLarge { max, .. }) if max == limit);
+        if !exceeds_limit || limit == rules.decompressed_bytes_max || steps.len() == 0 {
+            let (records, validated) = result?;
+            return Ok(ConvertedBatch { records, validated });
+        }
+    }
 }
 
 /// The event of a job without a result.

@@ -1,5 +1,5 @@
 //! Cleans a log in the background. Reads and writes run here. Everything that needs much processor time runs in
-//! [`Env::compute_in_background`].
+//! [`Env::compute_in_background`], except for batches that need a grant of memory to be decompressed.
 //!
 //! Segments are replaced in groups, from the beginning of the log on, so that a tombstone is never removed before the values that
 //! it deletes.
@@ -8,7 +8,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
-use millrace_base::limits::{BATCH_BYTES_MAX, OFFSET_MAP_BYTES_MAX, SPILL_FREE_SPACE_DIVISOR};
+use millrace_base::limits::{DECOMPRESSION_STEPS, OFFSET_MAP_BYTES_MAX, SPILL_FREE_SPACE_DIVISOR};
 use millrace_formats::record::batch::BatchHeader;
 use millrace_formats::types::{Nanos, Offset};
 
@@ -21,7 +21,7 @@ use crate::compaction::key_sorter::{KeySorter, RecordBitmap, SortLimits};
 use crate::compaction::offset_map::OffsetMap;
 use crate::compaction::transactions::Transactions;
 use crate::log::index::IndexRules;
-use crate::log::scan::{ScanRules, ScannedBatch, SegmentScanner, StopReason};
+use crate::log::scan::ScannedBatch;
 use crate::log::segment::SealedSegment;
 use crate::log::transaction_index::AbortedTransaction;
 use crate::partition::append::index_rules;
@@ -31,6 +31,7 @@ use crate::storage::recovery::segment_scan::read_chunk;
 use crate::storage::scheduler::partition_dirs::PartitionDir;
 use crate::storage::transaction_indexes::IndexPage;
 use crate::storage::write::cleaned_segment::{CleanedSegmentWriter, remove_cleaned_files};
+use crate::storage::write::cleaner_scan::{CleanerScan, Visit};
 use crate::storage::write::replace_segments::{NewSegment, load_metadata, replace_segments};
 use crate::storage::write::spill_file::SpillFile;
 use crate::storage::{Abort, Storage, corruption_error};
@@ -84,10 +85,11 @@ struct Rewrite {
 }
 
 impl Rewrite {
-    fn add(&mut self, batch: &ScannedBatch<'_>) -> Result<(), InvalidBatch> {
+    fn add(&mut self, batch: &ScannedBatch<'_>, limit: u64) -> Result<(), InvalidBatch> {
         let end = batch.end();
         let is_last = self.last_batch_end == Some(end);
-        let kept = self.filter.filter(batch.header, batch.bytes, is_last, &mut self.batches)?;
+        let kept =
+            self.filter.filter(batch.header, batch.bytes, limit, is_last, &mut self.batches)?;
         self.headers.extend(kept);
         Ok(())
     }
@@ -203,7 +205,7 @@ impl LogCleaner<'_> {
     ) -> Result<Option<SortLimits>, Abort> {
         // If the free space is unknown, a failed write ends the sort.
         let free_bytes = self.storage.env().free_bytes(&self.dir.path).await.unwrap_or(u64::MAX);
-        let disk_bytes = free_bytes / SPILL_FREE_SPACE_DIVISOR;
+        let disk_bytes = free_bytes / SPILL_FREE_SPACE_DIVISOR / self.running_cleanings();
         let limits = SortLimits::new(request.limits.dedupe_buffer_bytes, disk_bytes);
         // Records are counted only until the offsets that are left would fit even without gaps.
         let mut room = i64::from(limits.records_max);
@@ -211,7 +213,7 @@ impl LogCleaner<'_> {
             if room <= 0 || mapped_offset - segment.base_offset + 1 < room {
                 break;
             }
-            let count = |(room, end): &mut (i64, Offset), batch: &ScannedBatch<'_>| {
+            let count = |(room, end): &mut (i64, Offset), batch: &ScannedBatch<'_>, _| {
                 if batch.header.base_offset <= *end {
                     *room -= i64::from(batch.header.record_count);
                 }
@@ -284,8 +286,8 @@ impl LogCleaner<'_> {
         let mut collector = KeyCollector::new(keys, Transactions::default(), start_offset);
         for segment in segments {
             collector.transactions().add_aborted(&self.find_aborted(segment).await?);
-            let add = |collector: &mut KeyCollector<K>, batch: &ScannedBatch<'_>| {
-                collector.add_batch(batch.header, batch.bytes)
+            let add = |collector: &mut KeyCollector<K>, batch: &ScannedBatch<'_>, limit| {
+                collector.add_batch(batch.header, batch.bytes, limit)
             };
             collector = self
                 .scan(segment, collector, add, async |collector| {
@@ -370,13 +372,13 @@ impl LogCleaner<'_> {
         ))
     }
 
-    /// Reads a segment in chunks. `visit` gets its batches on another thread. After each chunk, `on_chunk` returns the number of
-    /// bytes that it has written, or none to stop.
+    /// Reads a segment in chunks. `visit` gets its batches on another thread. After each chunk and each large batch, `on_chunk`
+    /// returns the number of bytes that it has written, or none to stop.
     async fn scan<S: Send + 'static>(
         &self,
         segment: &SealedSegment,
         state: S,
-        visit: fn(&mut S, &ScannedBatch<'_>) -> Result<(), InvalidBatch>,
+        visit: Visit<S>,
         mut on_chunk: impl AsyncFnMut(&mut S) -> Result<Option<u64>, Abort>,
     ) -> Result<S, Abort> {
         if segment.bytes == 0 {
@@ -385,40 +387,51 @@ impl LogCleaner<'_> {
         let path = log_path(self.dir, segment.base_offset);
         let file = self.storage.0.open_files.segment(self.dir, segment.base_offset).await?;
         let file = file.ok_or_else(|| corruption_error("clean", &path, "the file is missing"))?;
-        let scanner = SegmentScanner::new(ScanRules {
-            first_offset: segment.base_offset,
-            position: 0,
-            batch_bytes_max: BATCH_BYTES_MAX,
-            has_offset_gaps: true,
-        });
-        let mut pass = (scanner, state);
+        let corrupt = |reason: String| corruption_error("clean", &path, reason);
+        let mut scan = CleanerScan::new(segment.base_offset, state, visit);
         let mut position = 0;
-        while position < segment.bytes {
-            let chunk = read_chunk(&file, &path, position, segment.bytes).await?;
-            let read = chunk.len() as u64;
-            position += read;
-            let (invalid, buffer);
-            (pass, invalid, buffer) = self
-                .compute(move || {
-                    let (pass, invalid) = scan_chunk(pass, &chunk, visit);
-                    (pass, invalid, chunk)
-                })
-                .await?;
-            // Returned to the pool here: the other thread could be interrupted meanwhile, and block the shard's access.
-            drop(buffer);
-            if let Some(reason) = invalid {
-                return Err(corruption_error("clean", &path, reason).into());
+        while position < segment.bytes || scan.deferred_batches() > 0 {
+            let mut read = 0;
+            if scan.deferred_batches() > 0 {
+                scan = self.visit_large_batch(scan).await?;
+            } else {
+                let chunk = read_chunk(&file, &path, position, segment.bytes).await?;
+                read = chunk.len() as u64;
+                position += read;
+                let feed = move || {
+                    scan.feed(&chunk);
+                    (scan, chunk)
+                };
+                let buffer;
+                (scan, buffer) = self.compute(feed).await?;
+                // Returned to the pool here: the other thread could be interrupted meanwhile, and block the shard's access.
+                drop(buffer);
             }
-            let Some(written) = on_chunk(&mut pass.1).await? else { return Ok(pass.1) };
+            let written = on_chunk(scan.state().map_err(corrupt)?).await?;
+            let Some(written) = written else { return Ok(scan.into_state()) };
             self.pace(read + written).await?;
         }
-        let (scanner, state) = pass;
-        let end = scanner.finish();
-        if end.stop == StopReason::CleanEnd {
-            return Ok(state);
+        Ok(scan.finish().map_err(corrupt)?)
+    }
+
+    /// Visits the first deferred batch, with more memory each time until it fits.
+    async fn visit_large_batch<S: Send + 'static>(
+        &self,
+        mut scan: CleanerScan<S>,
+    ) -> Result<CleanerScan<S>, Abort> {
+        let deferred = scan.deferred_batches();
+        for limit in DECOMPRESSION_STEPS.into_iter().skip(1) {
+            let resume = move || {
+                scan.resume(limit);
+                scan
+            };
+            let resumed = self.storage.decompress_within(limit, resume).await;
+            scan = resumed.map_err(|error| self.computation_error(&error))?;
+            if scan.deferred_batches() < deferred {
+                break;
+            }
         }
-        let reason = format!("invalid batch at position {}: {}", end.position, end.stop);
-        Err(corruption_error("clean", &path, reason).into())
+        Ok(scan)
     }
 
     async fn compute<T: Send + 'static>(
@@ -426,16 +439,24 @@ impl LogCleaner<'_> {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Abort> {
         let result = self.storage.env().compute_in_background(work).await;
+        result.map_err(|error| self.computation_error(&error))
+    }
+
+    fn computation_error(&self, error: &std::io::Error) -> Abort {
         // This is not a failure of the disk.
-        Ok(result.map_err(|error| corruption_error("clean", &self.dir.path, error.to_string()))?)
+        corruption_error("clean", &self.dir.path, error.to_string()).into()
+    }
+
+    /// How many shards of the broker are cleaning, including this one.
+    fn running_cleanings(&self) -> u64 {
+        self.storage.0.cleanings.borrow().load(Ordering::Relaxed).max(1) as u64
     }
 
     /// Waits until the bandwidth limit allows the next read, after so many bytes were read and written.
     async fn pace(&self, bytes: u64) -> Result<(), Abort> {
         let env = self.storage.env();
         if let Some(bytes_per_second) = self.bytes_per_second {
-            let cleanings = self.storage.0.cleanings.borrow().load(Ordering::Relaxed);
-            let bytes_per_second = bytes_per_second / cleanings.max(1) as u64;
+            let bytes_per_second = bytes_per_second / self.running_cleanings();
             let nanos = u128::from(bytes) * 1_000_000_000 / u128::from(bytes_per_second.max(1));
             let nanos = u64::try_from(nanos).unwrap_or(u64::MAX);
             self.next_io.update(|at| Nanos(at.max(env.now()).0.saturating_add(nanos)));
@@ -451,21 +472,4 @@ impl LogCleaner<'_> {
         let must_end = self.dir.is_removed() || self.storage.is_stopping();
         if must_end { Err(Abort::Cancelled) } else { Ok(()) }
     }
-}
-
-/// Calls `visit` for the batches that end in this chunk. Returns the reason if one of them is invalid.
-fn scan_chunk<S>(
-    (mut scanner, mut state): (SegmentScanner, S),
-    chunk: &[u8],
-    visit: fn(&mut S, &ScannedBatch<'_>) -> Result<(), InvalidBatch>,
-) -> ((SegmentScanner, S), Option<String>) {
-    let mut invalid = None;
-    scanner.feed(chunk, |batch| {
-        if invalid.is_none()
-            && let Err(error) = visit(&mut state, &batch)
-        {
-            invalid = Some(format!("invalid batch at position {}: {error}", batch.position));
-        }
-    });
-    ((scanner, state), invalid)
 }

@@ -2,6 +2,7 @@
 
 pub mod checkpoint_files;
 pub(super) mod cleaned_segment;
+mod cleaner_scan;
 pub(crate) mod commit;
 pub(crate) mod compact;
 pub(crate) mod copy_log;

@@ -274,8 +274,8 @@ impl RecordFilter {
         let judged = decoded.records().zip(&verdicts);
         let kept = judged.filter_map(|(record, is_kept)| record.ok().filter(|_| *is_kept));
         let written = if header.is_legacy() && !is_last {
-            let (narrowed, kept) = narrow_to_records(header, kept);
-            write_retained(&narrowed, kept, horizon, out)?
+            let mut kept = Vec::from_iter(kept);
+            write_retained(&narrow_to_records(header, &mut kept), &kept, horizon, out)?
         } else {
             write_retained(header, kept, horizon, out)?
         };

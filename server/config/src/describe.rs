@@ -186,9 +186,18 @@ fn broker_synonyms(config: &BrokerConfig, name: &str) -> Vec<ConfigSynonym> {
     synonyms.skip_while(|synonym| synonym.name != name).collect()
 }
 
-/// Describes the wanted settings of a topic with these overrides, sorted by name.
+/// Describes all settings of a topic with these overrides, sorted by name.
 #[must_use]
 pub fn describe_topic(
+    config: &BrokerConfig,
+    overrides: &BTreeMap<String, String>,
+) -> Vec<ConfigEntry> {
+    describe_topic_settings(config, overrides, &|_| true)
+}
+
+/// The same for the wanted settings.
+#[must_use]
+pub fn describe_topic_settings(
     config: &BrokerConfig,
     overrides: &BTreeMap<String, String>,
     is_wanted: &dyn Fn(&str) -> bool,
@@ -354,8 +363,8 @@ mod tests {
             ("segment.bytes".to_owned(), "1048576".to_owned()),
             ("cleanup.policy".to_owned(), " delete, compact ".to_owned()),
         ]);
-        let entries = describe_topic(&config, &overrides, &|_| true);
-        let wanted = describe_topic(&config, &overrides, &|name| name == entries[3].name);
+        let entries = describe_topic(&config, &overrides);
+        let wanted = describe_topic_settings(&config, &overrides, &|name| name == entries[3].name);
         assert_eq!(wanted, entries[3..4]);
         let segment = entry(&entries, "segment.bytes");
         assert_eq!(
@@ -384,7 +393,7 @@ mod tests {
         assert!(entries.is_sorted_by_key(|entry| &entry.name));
         assert_eq!(entries.len(), 33);
         let bad = BTreeMap::from([("no".to_owned(), String::new())]);
-        let describe = |overrides| describe_topic(&config, overrides, &|_| true);
+        let describe = |overrides| describe_topic(&config, overrides);
         assert_eq!(describe(&bad), describe(&BTreeMap::new()));
     }
 }

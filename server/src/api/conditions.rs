@@ -1,12 +1,11 @@
 //! The problems of this broker that no response of Kafka's protocol shows. `health` and the console ask for them with DescribeConfigs.
 
-use std::rc::{Rc, Weak};
+use std::rc::Rc;
 
 use millrace_engine::shard::call::GetStats;
 use millrace_engine::shard::stats::MemoryStats;
 
-use super::{Broker, mirrors, trends};
-use crate::net::listener::Acceptor;
+use super::{Broker, memory_use, mirrors, trends};
 
 /// The threshold of the alerts `MillraceGroupMemoryAlmostFull` and `MillraceProducerMemoryAlmostFull`.
 const LIMIT_PERCENT_MAX: usize = 80;
@@ -32,11 +31,10 @@ pub(super) async fn describe(broker: &Rc<Broker>) -> String {
     let counts = counts.into_iter().filter(|(_, count)| *count > 0);
     let mut lines: Vec<_> = counts.map(|(name, count)| format!("{name}={count}")).collect();
     let config = &broker.config;
-    let acceptor = broker.acceptor.get().and_then(Weak::upgrade);
-    let connections = acceptor.and_then(|it| Some(it.downcast_ref::<Acceptor>()?.quotas.open()));
+    let connections = memory_use::open_connections(broker).await;
     let connections_max = broker.current_config().network.connections_max;
     for (name, used, limit) in [
-        ("connection-limit", connections.unwrap_or(0) as usize, connections_max as usize),
+        ("connection-limit", connections, connections_max as usize),
         ("group-memory", memory.groups, config.group_memory_bytes()),
         ("producer-memory", memory.producers, config.producer_memory_bytes()),
         ("partition-limit", partitions, config.replicas_max().unwrap_or(usize::MAX)),

@@ -113,7 +113,7 @@ fn created_topic(
         config_source: entry.source.number(),
         is_sensitive: entry.sensitive,
     };
-    let configs = describe_topic(&node.current_config(), &created.configs, &|_| true);
+    let configs = describe_topic(&node.current_config(), &created.configs);
     CreateTopicsResponseTopic {
         num_partitions: created.partitions,
         replication_factor: created.replication_factor,

@@ -9,7 +9,7 @@
 
 use millrace_config::describe::{
     ConfigEntry, ConfigSource, ConfigSynonym, describe_broker, describe_broker_defaults,
-    describe_client_metrics, describe_group, describe_topic,
+    describe_client_metrics, describe_group, describe_topic_settings,
 };
 use millrace_config::{BrokerConfig, tiering};
 use millrace_engine::log::quarantine_note::is_quarantined;
@@ -204,7 +204,7 @@ fn describe(
                 .topics
                 .id_of(name)
                 .ok_or_else(|| ApiError::from_code(ErrorCode::UnknownTopicOrPartition))?;
-            Ok(response(describe_topic(config, &own, &|name| is_wanted(resource, name))))
+            Ok(response(describe_topic_settings(config, &own, &|name| is_wanted(resource, name))))
         }
         ResourceKind::BROKER if name.is_empty() => Ok(response(describe_broker_defaults(config))),
         ResourceKind::BROKER => {

@@ -29,7 +29,6 @@ impl ShardMemory {
     pub(crate) fn of(broker: &Broker, stats: &ShardStats) -> Self {
         let FrameBudgets { growing, arrived, oversize, names, .. } = &broker.frame_budgets;
         let budgets = [&broker.request_memory, growing, arrived, oversize, names];
-        let open: u64 = broker.metrics.sockets.counts().listeners.values().map(|it| it.open).sum();
         Self {
             engine: stats.memory,
             read_cache: stats.read_cache_bytes,
@@ -37,9 +36,22 @@ impl ShardMemory {
             lists: broker.fetch_sessions.counts()[1] * PARTITION_BYTES
                 + broker.list_memory.responses.used()
                 + broker.list_memory.fetches.used(),
-            connections: open as usize * CONNECTION_BYTES,
+            connections: connections_of_shard(broker) * CONNECTION_BYTES,
         }
     }
+}
+
+fn connections_of_shard(broker: &Broker) -> usize {
+    broker.metrics.sockets.counts().listeners.values().map(|it| it.open as usize).sum()
+}
+
+/// The connections of all shards.
+pub(super) async fn open_connections(broker: &Rc<Broker>) -> usize {
+    let mut open = 0;
+    for shard in 0..broker.client.shards() {
+        open += on_shard(broker, shard, |it| async move { connections_of_shard(&it) }).await;
+    }
+    open
 }
 
 /// Adds up the shards. The read cache comes last, and is the only use that the kernel can take back.

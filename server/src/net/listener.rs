@@ -51,7 +51,7 @@ pub struct ConnectionQuotas {
 #[derive(Debug)]
 pub struct ConnectionLimits {
     total: u32,
-    /// Further connections for brokers and admin tools, which a limit that nobody has configured must not lock out.
+    /// Further connections for brokers and admin tools, which the default limit must not lock out.
     reserve: u32,
     per_ip: u32,
     overrides: BTreeMap<IpAddr, u32>,
@@ -146,7 +146,7 @@ impl ConnectionQuotas {
     }
 
     /// The connections of all shards.
-    pub fn open(&self) -> u32 {
+    fn open(&self) -> u32 {
         self.total.load(Ordering::Relaxed)
     }
 

@@ -155,7 +155,15 @@ pub const BANS: &[BannedTokens] = &[
         ],
         instead: LOCKS,
     },
-    BannedTokens { tokens: &["RwLock"], scope: BROKER, except: &[], instead: LOCKS },
+    BannedTokens {
+        tokens: &["RwLock"],
+        scope: BROKER,
+        except: &[(
+            "server/src/api/authorization/shared_index.rs",
+            "an index for each shard would multiply the memory of ACLs",
+        )],
+        instead: LOCKS,
+    },
     BannedTokens {
         tokens: &["Instant", "::", "now"],
         scope: BROKER,

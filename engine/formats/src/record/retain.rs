@@ -1,6 +1,8 @@
 //! Writes a batch again with some of its records, for log compaction. The result is the same as that of Apache Kafka: the offsets,
 //! the producer and the codec stay, and timestamps are relative to the first record that is left or to the delete horizon.
 
+use std::borrow::Borrow;
+
 use super::batch::BatchHeader;
 use super::builder::write_header;
 use super::layout::{
@@ -19,10 +21,11 @@ const NO_TIMESTAMP: TimestampMs = -1;
 /// [`RecompressError`]
 pub fn write_retained<'a>(
     header: &BatchHeader,
-    records: impl Iterator<Item = Record<'a>> + Clone,
+    records: impl IntoIterator<Item: Borrow<Record<'a>>, IntoIter: Clone>,
     delete_horizon: Option<TimestampMs>,
     out: &mut Vec<u8>,
 ) -> Result<BatchHeader, RecompressError> {
+    let records = records.into_iter().map(|record| *record.borrow());
     let times = records.clone().map(|record| timestamp_of(header, &record));
     let base_timestamp = delete_horizon.or_else(|| times.clone().next()).unwrap_or(NO_TIMESTAMP);
     let horizon_bit = if delete_horizon.is_some() { DELETE_HORIZON_BIT } else { 0 };
@@ -40,20 +43,16 @@ pub fn write_retained<'a>(
     write_batch(&retained, None, rebased, out)
 }
 
-/// Returns the header under which these records of a message of an older format are written: it spans only their offsets. Also
-/// returns the records with their offsets relative to it.
-pub fn narrow_to_records<'a, R: Iterator<Item = Record<'a>> + Clone>(
-    header: &BatchHeader,
-    records: R,
-) -> (BatchHeader, impl Iterator<Item = Record<'a>> + Clone + use<'a, R>) {
-    let first = records.clone().next().map_or(0, |first| first.offset_delta);
-    let records = records.map(move |it| Record { offset_delta: it.offset_delta - first, ..it });
-    let narrowed = BatchHeader {
+/// Returns the header under which these records of a message of an older format are written: it spans only their offsets. The records
+/// get their offsets relative to it.
+pub fn narrow_to_records(header: &BatchHeader, records: &mut [Record<'_>]) -> BatchHeader {
+    let first = records.first().map_or(0, |first| first.offset_delta);
+    records.iter_mut().for_each(|record| record.offset_delta -= first);
+    BatchHeader {
         base_offset: header.base_offset + i64::from(first),
-        last_offset_delta: records.clone().last().map_or(0, |last| last.offset_delta),
+        last_offset_delta: records.last().map_or(0, |last| last.offset_delta),
         ..*header
-    };
-    (narrowed, records)
+    }
 }
 
 /// Appends a batch without records to `out`. It has the offsets and the producer of the batch with this header, which it returns.

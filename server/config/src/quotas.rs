@@ -59,7 +59,8 @@ pub(super) fn is_connections_max_default(settings: &Settings) -> bool {
     let overrides = settings.overrides();
     let is_dynamic =
         [&overrides.broker, &overrides.default].iter().any(|it| it.contains_key(CONNECTIONS));
-    !is_dynamic && !settings.is_explicit(CONNECTIONS)
+    let is_limited = settings.count_u32(CONNECTIONS) < i32::MAX.cast_unsigned();
+    is_limited && !is_dynamic && !settings.is_explicit(CONNECTIONS)
 }
 
 /// The listener between brokers, if clients have another one. As in Kafka, the broker's limits of connections do not apply to it.

@@ -196,6 +196,7 @@ impl ResourceLimits {
         if !config.settings.is_explicit(CONNECTIONS) {
             let connections = hundreds(ROOM_PER_CONNECTION);
             config.network.connections_max = connections.cast_unsigned();
+            config.network.is_connections_max_default = true;
             config.settings.set_default(CONNECTIONS, ConfigValue::Int(connections));
         }
     }

@@ -62,7 +62,11 @@ impl Console {
     /// If the settings of the schema registry cannot be used.
     pub fn new(host: Arc<dyn Host>, settings: Settings) -> Result<Self, String> {
         Ok(Self {
-            monitor: Arc::new(Monitor::new(Arc::clone(&host), settings.sample_interval)),
+            monitor: Arc::new(Monitor::new(
+                Arc::clone(&host),
+                settings.sample_interval,
+                settings.lag_bytes_max,
+            )),
             registry: settings.registry.as_ref().map(Registry::new).transpose()?,
             health: Default::default(),
             rebalancer: Default::default(),

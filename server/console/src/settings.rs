@@ -16,6 +16,8 @@ pub struct Settings {
     pub hides_contents: bool,
     /// `millrace.console.sample.interval.ms`.
     pub sample_interval: Duration,
+    /// The memory for the lag of all groups in the cluster. Bytes.
+    pub lag_bytes_max: usize,
     /// `millrace.console.schema.registry.*`.
     pub registry: Option<RegistrySettings>,
     /// The SASL mechanisms with which users log in. Without any, everybody is `User:ANONYMOUS`.

@@ -111,6 +111,7 @@ fn settings(config: &BrokerConfig, listener: &Listener, bound: SocketAddr) -> Se
         is_read_only: config.console.is_read_only,
         hides_contents: config.console.hides_contents,
         sample_interval: config.console.sample_interval,
+        lag_bytes_max: config.list_memory_bytes() / 2,
         registry: config.console.registry.clone(),
         mechanisms: sasl
             .iter()

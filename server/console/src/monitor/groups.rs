@@ -1,5 +1,6 @@
 //! Joins the offsets that coordinators report with the logs that leaders report.
 
+use std::collections::BTreeSet;
 use std::mem::take;
 
 use millrace_formats::types::Uuid;
@@ -11,6 +12,9 @@ use crate::paging::sorted;
 use crate::report::{GroupReport, Query, TopicOffsets, UnreadOffsets};
 
 pub(crate) const OFFSETS_TOPIC: &str = "__consumer_offsets";
+/// The memory for an offset in two snapshots, and in the lookup of its unread records. Bytes.
+pub(super) const OFFSET_BYTES: usize =
+    2 * size_of::<PartitionLag>() + 2 * size_of::<UnreadOffsets>();
 /// The highest epoch that the first member of a group of any kind causes.
 const FIRST_EPOCH_MAX: i32 = 2;
 
@@ -126,10 +130,11 @@ pub(super) fn join(
     now: &mut Snapshot,
     before: &Snapshot,
     latest: &Snapshot,
-    stuck_after_s: f64,
+    (stuck_after_s, offsets_max): (f64, usize),
     ask: Ask<'_>,
 ) {
-    let mut groups = collect(now, latest);
+    let left_out = limit_offsets(now, offsets_max);
+    let mut groups = collect(now, latest, &left_out);
     look_up_unread(now, &mut groups, ask);
     let timing =
         Timing { now_ms: now.time_ms, elapsed_s: now.clock_s - before.clock_s, stuck_after_s };
@@ -152,7 +157,32 @@ pub(super) fn join(
     now.groups = groups;
 }
 
-fn collect(now: &mut Snapshot, before: &Snapshot) -> Vec<Group> {
+/// Removes the offsets of groups that exceed the limit, first those of groups without members. Returns the names of these groups.
+fn limit_offsets(now: &mut Snapshot, mut room: usize) -> BTreeSet<String> {
+    let mut left_out = BTreeSet::new();
+    for has_members in [true, false] {
+        let groups =
+            now.brokers.iter_mut().flat_map(|it| &mut it.report).flat_map(|it| &mut it.groups);
+        for group in groups.filter(|it| (it.members > 0) == has_members) {
+            let count = group.offsets.iter().map(|it| it.partitions.len()).sum();
+            if let Some(rest) = room.checked_sub(count) {
+                room = rest;
+            } else {
+                group.offsets = Vec::new();
+                left_out.insert(group.name.clone());
+            }
+        }
+    }
+    if !left_out.is_empty() {
+        now.notices.push(format!(
+            "The offsets and the lag of {} groups are left out. Delete unused groups, or raise millrace.list.memory.bytes.",
+            left_out.len()
+        ));
+    }
+    left_out
+}
+
+fn collect(now: &mut Snapshot, before: &Snapshot, left_out: &BTreeSet<String>) -> Vec<Group> {
     let (mut groups, mut shares) = (Vec::new(), Vec::new());
     for index in 0..now.brokers.len() {
         let coordinator = now.brokers[index].metadata.id;
@@ -162,7 +192,9 @@ fn collect(now: &mut Snapshot, before: &Snapshot) -> Vec<Group> {
             let old = before.group(&found.name).filter(|it| !it.is_replaced_by(&found));
             let last = found.rebalances.last();
             let mut group = Group {
-                is_commit_due: found.members > 0 && found.kind != "share",
+                is_commit_due: found.members > 0
+                    && found.kind != "share"
+                    && !left_out.contains(&found.name),
                 name: found.name,
                 kind: found.kind,
                 state: found.state,

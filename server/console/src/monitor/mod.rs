@@ -51,6 +51,8 @@ const LISTED_MS: i64 = 24 * 3_600_000;
 pub(crate) struct Monitor {
     inspector: Inspector,
     interval: Duration,
+    /// For how many committed offsets a snapshot has the lag.
+    offsets_max: usize,
     started: Instant,
     state: Lock<State>,
     changed: Condvar,
@@ -90,10 +92,11 @@ impl Default for Archives {
 }
 
 impl Monitor {
-    pub(crate) fn new(host: Arc<dyn Host>, interval: Duration) -> Self {
+    pub(crate) fn new(host: Arc<dyn Host>, interval: Duration, lag_bytes_max: usize) -> Self {
         Self {
             inspector: Inspector::new(host),
             interval,
+            offsets_max: lag_bytes_max / groups::OFFSET_BYTES,
             started: sync::now(),
             state: Lock::default(),
             changed: Condvar::new(),

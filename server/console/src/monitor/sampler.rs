@@ -61,7 +61,7 @@ impl<'a> Sampler<'a> {
         let rebalances = new_rebalances(&now, &self.latest);
         let stuck_after_s =
             STUCK_AFTER_S.min(monitor.interval.as_secs_f64() * STUCK_AFTER_INTERVALS);
-        groups::join(&mut now, before, &self.latest, stuck_after_s, &|it| {
+        groups::join(&mut now, before, &self.latest, (stuck_after_s, monitor.offsets_max), &|it| {
             monitor.inspector.ask(local, it, wait)
         });
         let is_new = |group: &Group| group.first_seen_s >= clock_s;

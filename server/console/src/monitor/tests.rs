@@ -147,7 +147,7 @@ impl Host for Brokers {
 
 fn cluster() -> (Arc<Brokers>, Monitor) {
     let brokers = Arc::new(Brokers::default());
-    (brokers.clone(), Monitor::new(brokers, Duration::from_secs(3600)))
+    (brokers.clone(), Monitor::new(brokers, Duration::from_secs(3600), usize::MAX))
 }
 
 /// Applies a change, lets clients write 10 records per second for 10 seconds, and takes a sample.
@@ -271,4 +271,15 @@ fn history_of_a_group_outlasts_a_loading_coordinator_but_not_a_deletion() {
     assert_eq!(seen(|it| it.joined = (3, 1)), Some((0, 1, 1)));
     assert_eq!(seen(|it| it.is_deleted = true), None);
     assert_eq!(seen(|it| (it.is_deleted, it.joined) = (false, (4, 1))), Some((0, 1, 1)));
+}
+
+#[test]
+fn offsets_beyond_the_memory_are_left_out_with_a_notice() {
+    for offsets_max in [0, 1] {
+        let (brokers, mut monitor) = cluster();
+        monitor.offsets_max = offsets_max;
+        let now = step(&brokers, &mut Sampler::new(&monitor), |_| ());
+        assert_eq!(now.group("classic").unwrap().topics.len(), offsets_max);
+        assert_eq!(now.notices.iter().any(|it| it.contains("left out")), offsets_max == 0);
+    }
 }

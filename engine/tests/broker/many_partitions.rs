@@ -2,17 +2,19 @@
 
 use std::path::{Path, PathBuf};
 
-use millrace_base::limits::{SHARED_FLUSH_JOBS_MIN, UNINDEXED_SEGMENT_BYTES_MAX};
+use millrace_base::limits::{BLOCK_BYTES, SHARED_FLUSH_JOBS_MIN, UNINDEXED_SEGMENT_BYTES_MAX};
 use millrace_engine::log::clean_shutdown::CLEAN_SHUTDOWN;
 use millrace_engine::log::meta_properties::META_PROPERTIES;
-use millrace_engine::shard::call::{Acks, Append, AppendItem, AppendOrigin, AwaitRecovery};
+use millrace_engine::shard::call::{
+    Acks, Append, AppendItem, AppendOrigin, AwaitRecovery, Isolation, Read,
+};
 use millrace_formats::record::builder::{BatchOptions, single_record};
 use millrace_formats::types::TopicPartition;
 use millrace_io::sim::{Fault, FaultRule, OpKind, Sim};
 
 use crate::broker::harness::{
-    LOG_DIR, SimClient, create_topic_with, partition, read_partition, run_broker, settings,
-    start_observed, stop,
+    LOG_DIR, SimClient, create_topic_with, partition, read_call, read_partition, run_broker,
+    settings, start_observed, stop,
 };
 
 const PARTITIONS: i32 = SHARED_FLUSH_JOBS_MIN.usual as i32 + 4;
@@ -119,6 +121,22 @@ fn creation_shutdown_start_and_recovery_need_less_than_one_flush_per_partition()
     assert_eq!((has_index(0), has_index(1)), (true, false));
     start_round(&sim, 2);
     check("start");
+}
+
+#[test]
+fn a_fetch_of_many_small_logs_starts_only_the_reads_that_its_memory_covers() {
+    let sim = Sim::new(4);
+    let ((), signals, ended) = run_broker(&sim, settings(1), |client| run_round(client, 0));
+    stop(&sim, &signals, &ended, 1);
+    run_broker(&sim, settings(1), |client: SimClient| async move {
+        create_and_open(client.clone()).await;
+        let call = |id| read_call(id, 0, 1_000, Isolation::Uncommitted);
+        let small = partitions(&client).filter(|id| id.partition % 10 > 0);
+        let items = small.map(|id| call(id).items[0].clone()).collect();
+        let all = Read { items, bytes_max: 100 * BLOCK_BYTES, ..call(partition(&client, TOPIC)) };
+        let parts = client.call(0, all).await;
+        assert_eq!(parts.iter().filter(|it| it.as_ref().unwrap().is_from_disk).count(), 100);
+    });
 }
 
 #[test]

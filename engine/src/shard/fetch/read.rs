@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use millrace_base::Few;
-use millrace_base::limits::{CHUNK_BYTES, READ_BYTES_MAX};
+use millrace_base::limits::{BLOCK_BYTES, CHUNK_BYTES, READ_BYTES_MAX};
 use millrace_formats::record::batches::whole_batches;
 use millrace_formats::types::{Nanos, Offset, TopicPartition};
 
@@ -19,6 +19,9 @@ use crate::shard::event::{DiskRecords, Effect, Job, StorageError};
 use crate::shard::pending::CallItem;
 use crate::shard::tiering::RemoteRead;
 use crate::shard::{PartitionState, Shard};
+
+/// A call may read so many partitions from disk, however few bytes it asks for.
+const DISK_READS_MIN: usize = 64;
 
 /// An item of a read whose records are being read from disk.
 #[derive(Debug)]
@@ -107,6 +110,10 @@ impl Shard {
                         aborted,
                     });
                     first_batch_bytes_max = 0;
+                    // A read of a few bytes still needs a job and a block.
+                    if disk_reads.len() >= (bytes_max / BLOCK_BYTES).max(DISK_READS_MIN) {
+                        bytes_left = 0;
+                    }
                     results.push(None);
                 }
                 Err(error) => results.push(Some(Err(error))),

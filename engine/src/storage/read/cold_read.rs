@@ -73,12 +73,15 @@ pub(crate) async fn read(
 ) -> Result<DiskRecords, StorageError> {
     wait_for_turn(storage, &plan).await;
     let permit = storage.0.read_permits.acquire().await;
-    let result = match read_around_corruption(storage, dir, plan).await {
-        Ok(records) if plan.lists_aborted && !records.slices.is_empty() => {
-            add_aborted(storage, dir, plan.offset, records).await
+    let result = Box::pin(async {
+        match read_around_corruption(storage, dir, plan).await {
+            Ok(records) if plan.lists_aborted && !records.slices.is_empty() => {
+                add_aborted(storage, dir, plan.offset, records).await
+            }
+            result => result,
         }
-        result => result,
-    };
+    })
+    .await;
     drop(permit);
     // Errors do not matter once the partition has been deleted.
     if dir.is_removed() { result.or(Ok(DiskRecords::default())) } else { result }

@@ -36,7 +36,7 @@ pub(crate) async fn search(
 ) -> Result<Option<OffsetAndTimestamp>, StorageError> {
     let permit = storage.0.read_permits.acquire().await;
     for segment in on_disk {
-        match search_segment(storage, dir, segment).await {
+        match Box::pin(search_segment(storage, dir, segment)).await {
             Ok(None) => {}
             Err(_) if dir.is_removed() => return Ok(None),
             found => return found,

@@ -35,6 +35,9 @@ use crate::storage::write::seal;
 use crate::storage::write::segment_write::WriteOptions;
 use crate::storage::write::wal_file;
 
+/// The state of a job that waits for its turn. Bytes.
+const WAITING_JOB_BYTES_MAX: usize = 4 * 1024;
+
 /// A job that holds its place in all queues whose order matters.
 pub struct QueuedJob {
     job: Job,
@@ -201,7 +204,15 @@ impl Storage {
             (Job::RemoveDirectory { at, .. }, OrderingToken::Removal(removal)) => {
                 return delete::delete_partition(self, removal, at, running, emit).await;
             }
-            (job, ordering) => return Box::pin(self.run_other(job, ordering, running, emit)).await,
+            (job, ordering) => {
+                let other = Box::pin(self.run_other(job, ordering, running, emit));
+                debug_assert!(
+                    size_of_val(&*other) <= WAITING_JOB_BYTES_MAX,
+                    "{}",
+                    size_of_val(&*other)
+                );
+                return other.await;
+            }
         };
         if let Some(event) = event {
             emit(event);
@@ -213,7 +224,7 @@ impl Storage {
         commit::commit(self, entry)
     }
 
-    /// Runs any other job.
+    /// Runs any other job. One request can start a read for each partition, so large states are allocated only when they are needed.
     async fn run_other(
         &self,
         job: Job,
@@ -224,12 +235,12 @@ impl Storage {
         let event = match (job, ordering) {
             (Job::Compact(request), OrderingToken::Dir(dir)) => {
                 let partition = request.partition;
-                let result = compact::compact(self, &dir, *request, emit).await;
+                let result = Box::pin(compact::compact(self, &dir, *request, emit)).await;
                 let result = if dir.is_removed() { Ok(None) } else { result };
                 Some(Event::Compacted { partition, result })
             }
             (Job::WriteMetadataSnapshot(request), OrderingToken::Dir(dir)) => {
-                let result = metadata_snapshot::write(self, &dir, *request).await;
+                let result = Box::pin(metadata_snapshot::write(self, &dir, *request)).await;
                 Some(Event::MetadataSnapshotWritten(result))
             }
             (Job::Open(request), OrderingToken::Reopen(end, dir)) => {
@@ -260,7 +271,8 @@ impl Storage {
                 Some(Box::pin(tiering::run(self, &dir, *request)).await)
             }
             (Job::Quarantine(request), OrderingToken::Removal(removal)) => {
-                return quarantine::quarantine_partition(self, removal, *request, emit).await;
+                return Box::pin(quarantine::quarantine_partition(self, removal, *request, emit))
+                    .await;
             }
             (Job::Convert(conversion), _) => {
                 let partition = conversion.partition;
@@ -268,14 +280,14 @@ impl Storage {
                 Some(Event::Converted { partition, result })
             }
             (Job::CreateWalFile(file), _) => {
-                let result = wal_file::create(self, file).await;
+                let result = Box::pin(wal_file::create(self, file)).await;
                 Some(Event::WalFile { file, result })
             }
             (Job::RemoveWalFile(file), _) => {
                 wal_file::remove(self, file).await.err().map(Event::JobFailed)
             }
             (Job::EraseWalFile(erasure), _) => {
-                let result = self.erase_wal_file(&erasure).await;
+                let result = Box::pin(self.erase_wal_file(&erasure)).await;
                 Some(Event::WalFileErased(erasure, result))
             }
             (Job::WriteEpochs { text, .. }, OrderingToken::Epochs(dir, write)) => {
@@ -286,9 +298,11 @@ impl Storage {
                 // A scrub takes hours, and must not delay the shutdown of the broker.
                 drop(running);
                 let scrub = scrub::Scrub::new(self, bytes_per_second);
-                Some(Event::Scrubbed(scrub.run(logs, &incarnations).await))
+                Some(Event::Scrubbed(Box::pin(scrub.run(logs, &incarnations)).await))
             }
-            (job, OrderingToken::Checkpoint(write)) => self.write_checkpoint(job, write).await,
+            (job, OrderingToken::Checkpoint(write)) => {
+                Box::pin(self.write_checkpoint(job, write)).await
+            }
             // `enqueue` gives every job the token that it needs.
             _ => None,
         };
@@ -339,7 +353,7 @@ impl Storage {
             }
             Job::ReadCoordinatorLog { partition, segments, recent, .. } => {
                 let segments = dir.sealed_files.redirect_segments(segments);
-                read_log::read_log(self, dir, partition, (&segments, recent), emit).await;
+                Box::pin(read_log::read_log(self, dir, partition, (&segments, recent), emit)).await;
                 None
             }
             _ => None,

@@ -49,11 +49,40 @@ pub(super) fn check(
     let added = records.iter().filter(is_new).count();
     let total =
         added + access.acls.len() + access.credentials.len() + access.tokens.len() + quotas.len();
+    // Any user can create tokens, which must not keep an operator from adding a denial.
+    let is_token = |record: &MetadataRecord| matches!(record, MetadataRecord::DelegationToken(_));
+    let (total, limit, what) = match records.iter().any(is_token) && total <= limit {
+        true => (added + access.tokens.len(), limit / 2, "tokens"),
+        false => (total, limit, "ACLs, credentials, tokens and quotas"),
+    };
     if added == 0 || total <= limit {
         return Ok(());
     }
     Err(ControllerError::PolicyViolation(format!(
-        "There would be {total} ACLs, credentials, tokens and quotas, but a broker has memory for {limit}. \
+        "There would be {total} {what}, but a broker has memory for {limit}. \
          Delete some, give the brokers more memory, or raise {LIMIT_SETTING}."
     )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::image_builder::ImageBuilder;
+    use crate::record::{AccessControlEntry, DelegationToken};
+
+    #[test]
+    fn tokens_leave_half_of_the_limit_to_acls() {
+        let token = |id: &str| {
+            MetadataRecord::from(DelegationToken { token_id: id.into(), ..Default::default() })
+        };
+        let mut builder = ImageBuilder::new(&MetadataImage::default());
+        builder.apply(token("a")).unwrap();
+        let passes = |record, limit| check(builder.image(), &[record], limit).is_ok();
+        assert_eq!(
+            [passes(token("b"), 3), passes(token("b"), 4), passes(token("a"), 1)],
+            [false, true, true]
+        );
+        let acl = || AccessControlEntry::default().into();
+        assert_eq!([passes(acl(), 1), passes(acl(), 2)], [false, true]);
+    }
 }

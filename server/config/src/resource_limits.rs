@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use millrace_formats::proc_file::named_field;
 use millrace_metadata::topic_config::value::ConfigValue;
 use rustix::process::{Resource, getrlimit};
 
@@ -58,11 +59,26 @@ fn read(path: &Path) -> Option<String> {
     Some(String::from_utf8_lossy(&std::fs::read(path).ok()?).into_owned())
 }
 
-/// What the kernel charges to the container for the buffers of its sockets. Bytes.
+/// What the kernel charges to this process. Bytes.
 #[doc(hidden)]
-#[must_use]
-pub fn charged_socket_bytes() -> Option<u64> {
-    cgroup::socket_bytes(read)
+#[derive(Debug, Clone, Copy, Default)]
+pub struct ChargedMemory {
+    pub resident: u64,
+    /// The part of it that is mapped from files.
+    pub program: u64,
+    /// The buffers of sockets, if the container counts them.
+    pub sockets: Option<u64>,
+}
+
+impl ChargedMemory {
+    /// Reads files of the kernel, which may block.
+    #[must_use]
+    pub fn current() -> Self {
+        let status = read(Path::new("/proc/self/status")).unwrap_or_default();
+        let [resident, program] =
+            ["VmRSS:", "RssFile:"].map(|name| named_field(&status, name).unwrap_or(0) * 1024);
+        Self { resident, program, sockets: cgroup::socket_bytes(read) }
+    }
 }
 
 impl ResourceLimits {
@@ -139,7 +155,7 @@ impl ResourceLimits {
 
     fn fit_memory(self, config: &mut BrokerConfig) -> Option<Notice> {
         let taken = overhead_bytes(config) + state_bytes_max(self.memory_bytes);
-        // The last third is for lists, and for what the allocator has not returned yet.
+        // The last third is for the console, and for what the allocator has not returned yet.
         let possible = (self.memory_bytes.saturating_sub(taken) / 3 * 2).max(MEMORY_BYTES_MIN);
         let (usual, shards) = (config.millrace.memory_bytes, u64::from(config.millrace.shards));
         let spare =
@@ -179,10 +195,15 @@ impl ResourceLimits {
         if room == u64::MAX {
             return;
         }
+        let is_container = room == self.memory_bytes;
+        // The shares add up to half of the room. Configured shards and memory can leave less than that.
+        let left =
+            self.memory_bytes.saturating_sub(overhead_bytes(config) + config.millrace.memory_bytes);
+        let room = left.saturating_mul(2).clamp(room / 2, room);
         let share = room / STATE_DIVISOR / MIB * MIB;
         let groups = share.min(config.group_memory_bytes() as u64);
         // Outside of a container, the kernel limits all sockets together.
-        let sockets = (room == self.memory_bytes).then_some((SOCKET_MEMORY, share));
+        let sockets = is_container.then_some((SOCKET_MEMORY, share));
         let shares = [(GROUP_MEMORY, groups), (PRODUCER_MEMORY, share), (LIST_MEMORY, share)];
         for (name, bytes) in shares.into_iter().chain(sockets) {
             if config.settings.limit(name).is_none() {
@@ -241,10 +262,10 @@ impl BrokerConfig {
     }
 }
 
-/// What the default limits let partitions, connections, groups, producers and sockets take of `room`. The reserves of groups and producers
-/// are half of their shares.
+/// What the default limits let partitions, connections, groups, producers, lists and sockets take of `room`: a half. The reserves of groups and
+/// producers are half of their shares.
 const fn state_bytes_max(room: u64) -> u64 {
-    room / 8 + room / 16 + 4 * (room / STATE_DIVISOR)
+    room / 8 + room / 16 + 5 * (room / STATE_DIVISOR)
 }
 
 fn overhead_bytes(config: &BrokerConfig) -> u64 {
@@ -317,11 +338,11 @@ mod tests {
         for (properties, memory_mib, open_files, expected) in [
             ("", NONE, NONE, (31, 512)),
             ("", NONE, 1_024, (16, 512)),
-            ("", 2_048, NONE, (25, 418)),
-            ("", 256, 1_024, (3, 40)),
+            ("", 2_048, NONE, (25, 333)),
+            ("", 256, 1_024, (3, 29)),
             ("", 60, NONE, (1, 16)),
-            ("log.dirs=/a,/b,/c,/d", 256, NONE, (4, 26)),
-            ("millrace.shards=1", 256, NONE, (1, 66)),
+            ("log.dirs=/a,/b,/c,/d", 256, NONE, (4, 16)),
+            ("millrace.shards=1", 256, NONE, (1, 56)),
             ("millrace.pin.cores=0-4", 256, 64, (5, 16)),
             ("millrace.memory.bytes=209715200", 256, NONE, (1, 200)),
         ] {
@@ -397,6 +418,8 @@ mod tests {
             ("", 1 << 34, 512 * MIB, Some(10_900)),
             ("", 1 << 30, u64::MAX, Some(21_800)),
             ("", 0, u64::MAX, None),
+            ("millrace.shards=15", 1 << 34, 512 * MIB, Some(7_300)),
+            ("millrace.memory.bytes=1073741824", 1 << 34, 512 * MIB, Some(5_400)),
             ("millrace.partitions.max=50050", 1 << 34, 512 * MIB, Some(50_000)),
         ] {
             let limits = ResourceLimits { memory_bytes, discardable_bytes, open_files: u64::MAX };
@@ -430,7 +453,7 @@ mod tests {
             ("", 32, 64, None, 8_192),
             ("", 128, 256, None, 32_768),
             ("", 32, 256, Some(16), 4_096),
-            ("", 8, 256, Some(1), 274),
+            ("", 8, 256, Some(1), 232),
             ("", 8, 2, None, 512),
             // Strict overcommit, or a limit of the address space.
             ("", 32, 0, None, 512),

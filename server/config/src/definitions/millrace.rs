@@ -18,7 +18,7 @@ definitions! {
     "millrace.socket.memory.bytes" Long null [AtLeast(1_048_576)] Low supported
         "The kernel's memory for the buffers of connections, which version 2 of cgroups charges to the container. Connections with large transfers share it, but each gets at least 64 KiB. The default is a sixteenth of the memory limit; without one, only the kernel limits them. It does not change buffers whose size is configured.";
     "millrace.list.memory.bytes" Long null [AtLeast(1_048_576)] Low supported
-        "The memory for long lists. Half of it is for the fetch sessions of consumers, a quarter for fetches of many partitions without a session, and a quarter for large responses without records, such as metadata. Further consumers get no session, and further requests wait. The default is a sixteenth of the machine or container.";
+        "The memory for long lists. Half of it is for the fetch sessions of consumers, a quarter for fetches of many partitions without a session, and a quarter for large responses without records, such as metadata. Further consumers get no session, and further requests wait. The console takes up to another half for the lag of groups. The default is a sixteenth of the machine or container.";
     "millrace.partitions.max" Int null [AtLeast(100)] Medium supported
         "How many partitions can be assigned to the broker, as leader or follower. Further topics, partitions and reassignments are refused, except those of internal topics. The default is one for each 48 KiB of the machine or container. It is rounded down to a multiple of 100. Controllers of Apache Kafka ignore it.";
     "millrace.wal.bytes" Long "268435456" [AtLeast(16_777_216)] Medium supported

@@ -79,14 +79,14 @@ pub const MEMORY_ADVANCE_BYTES_MAX: usize = 256 * 1024;
 /// Part of `millrace.memory.bytes` for records in fetch responses that have not been sent yet.
 pub const RESPONSE_MEMORY_DIVISOR: u64 = 8;
 
-/// A fetch without a session needs memory for its lists if it has more partitions than this.
-pub const UNCOUNTED_PARTITIONS_MAX: usize = 32;
-
 /// The part of the default of `max.connections` by which brokers and admin tools may exceed it.
 pub const CONNECTION_RESERVE_DIVISOR: u32 = 16;
 
-/// A connection of that reserve is closed after this time, unless it is that of a broker. Milliseconds.
+/// A connection of that reserve is closed once it is idle after this time, unless it is that of a broker. Milliseconds.
 pub const RESERVE_CONNECTION_MS: u64 = 10_000;
+
+/// The same for one that has sent nothing. Milliseconds.
+pub const SILENT_RESERVE_CONNECTION_MS: u64 = 1_000;
 
 /// Part of `millrace.memory.bytes` for cached indexes of sealed segments. Read-ahead gets the same amount again, and recent records get
 /// the rest.

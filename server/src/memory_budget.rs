@@ -34,7 +34,7 @@ pub struct FrameBudgets {
     /// Admits one frame at a time, in addition to the other budgets.
     pub oversize: MemoryBudget,
     /// For the decoded names of large requests.
-    pub names: MemoryBudget,
+    pub names: SizeClasses,
     /// The size of the main budget.
     pub main_bytes: usize,
 }
@@ -45,13 +45,46 @@ impl FrameBudgets {
     pub fn new(bytes: usize) -> Self {
         let part = bytes / FRAME_MEMORY_DIVISOR;
         let [growing, arrived, oversize] = [part, part, 0].map(MemoryBudget::new);
-        let names = MemoryBudget::new(part.max(millrace_formats::codec::NAMES_BUDGET_MAX));
+        let names = part.max(millrace_formats::codec::NAMES_BUDGET_MAX);
+        let names = SizeClasses::new(names / 2, names);
         Self { growing, arrived, oversize, names, main_bytes: bytes - 2 * part }
     }
 
     /// The budgets that all shards share, for [`SharedBudgets::join`].
-    pub const fn budgets(&mut self) -> [&mut MemoryBudget; 4] {
-        [&mut self.growing, &mut self.arrived, &mut self.oversize, &mut self.names]
+    pub const fn budgets(&mut self) -> [&mut MemoryBudget; 5] {
+        let SizeClasses { small, large } = &mut self.names;
+        [&mut self.growing, &mut self.arrived, &mut self.oversize, small, large]
+    }
+}
+
+/// Two budgets for one purpose, so that small reservations do not wait for a large one that a slow client or controller prolongs.
+#[derive(Debug)]
+pub struct SizeClasses {
+    small: MemoryBudget,
+    large: MemoryBudget,
+}
+
+impl SizeClasses {
+    fn new(small_bytes: usize, large_bytes: usize) -> Self {
+        Self { small: MemoryBudget::new(small_bytes), large: MemoryBudget::new(large_bytes) }
+    }
+
+    /// The budget for a reservation of this size.
+    #[must_use]
+    pub fn of(&self, bytes: usize) -> &MemoryBudget {
+        if bytes <= self.small.max() / 2 { &self.small } else { &self.large }
+    }
+
+    /// Whether a reservation belongs to the budget for large ones.
+    #[must_use]
+    pub fn is_large(&self, memory: &Reservation) -> bool {
+        Rc::ptr_eq(&self.large.0, &memory.budget.0)
+    }
+
+    /// The reserved bytes.
+    #[must_use]
+    pub fn used(&self) -> usize {
+        self.small.used() + self.large.used()
     }
 }
 
@@ -59,16 +92,24 @@ impl FrameBudgets {
 #[derive(Debug)]
 pub struct ListMemory {
     /// For large responses without records, until they are sent.
-    pub responses: MemoryBudget,
-    /// For fetches of many partitions without a session, while they wait for records.
+    pub responses: SizeClasses,
+    /// For fetches of many partitions without a session.
     pub fetches: MemoryBudget,
 }
 
 impl ListMemory {
-    /// Each budget gets a quarter of `millrace.list.memory.bytes`. The other half is for fetch sessions.
+    /// Responses and fetches each get a quarter of `millrace.list.memory.bytes`. The other half is for fetch sessions.
     #[must_use]
     pub fn new(bytes: usize) -> Self {
-        Self { responses: MemoryBudget::new(bytes / 4), fetches: MemoryBudget::new(bytes / 4) }
+        Self {
+            responses: SizeClasses::new(bytes / 8, bytes / 8),
+            fetches: MemoryBudget::new(bytes / 4),
+        }
+    }
+
+    /// For [`SharedBudgets::join`].
+    pub const fn budgets(&mut self) -> [&mut MemoryBudget; 3] {
+        [&mut self.responses.small, &mut self.responses.large, &mut self.fetches]
     }
 }
 

@@ -15,6 +15,7 @@ mod lists;
 #[cfg(test)]
 mod stalled_disk_tests;
 mod subscription;
+mod wide;
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -30,6 +31,7 @@ use millrace_metadata::topics::TopicImage;
 use self::lists::FetchLists;
 pub(super) use self::lists::SpareLists;
 pub(super) use self::subscription::FollowerSubscription;
+use self::wide::WideFetch;
 use super::activity::{Role, Tally};
 use super::authorization::{Operation, Resource};
 use super::quotas::RequestTimer;
@@ -40,10 +42,9 @@ use super::{
 use crate::error_mapping::ToErrorCode;
 use crate::fetch_reader::{Bounds, FetchReader, PartitionRead, ReadResults};
 use crate::fetch_sessions::{
-    FetchContext, FetchPartition, FetchedPartition, PARTITION_BYTES, SessionClient, TopicKey,
-    is_follower, is_full_fetch,
+    FetchContext, FetchPartition, FetchedPartition, SessionClient, TopicKey, is_follower,
 };
-use crate::limits::UNCOUNTED_PARTITIONS_MAX;
+use crate::limits::DIRECT_RECEIVE_BYTES;
 use crate::memory_budget::Reservation;
 use crate::metrics::{Metrics, SentRecords};
 use crate::protocol::ErrorCode;
@@ -71,6 +72,7 @@ pub(super) fn start(
     received: Nanos,
 ) -> Result<ResponseFuture, RequestError> {
     let mut lists = ctx.fetch_lists.take();
+    let large_frame = (reader.remaining() >= DIRECT_RECEIVE_BYTES).then(|| reader.clone());
     decode_body_into(&meta.header, reader, &mut lists.request)?;
     let follower = follower_id(&lists.request);
     let timer = RequestTimer::start(&ctx, &meta, follower.is_some());
@@ -85,25 +87,50 @@ pub(super) fn start(
             outcome(&ctx, &meta, &mut response, (received, times, true), memory)
         })));
     }
-    Ok(timer.measure(Box::pin(async move {
-        let mut memory = consumer_memory(&ctx, &meta);
-        match handle(&ctx, &meta, &mut lists, &mut memory).await {
-            Ok(times) => {
-                let outcome = outcome(
-                    &ctx,
-                    &meta,
-                    &mut lists.response,
-                    (received, Some(times), false),
-                    memory,
-                );
-                ctx.fetch_lists.keep(lists);
-                outcome
+    if let Some(bytes) = wide::list_bytes(&lists.request) {
+        return Ok(timer.measure(Box::pin(async move {
+            let mut wide = WideFetch::new(&ctx.list_memory.fetches, bytes);
+            if wide.try_reserve() {
+                drop(large_frame);
+            } else {
+                // The decoded request is three times as large as its frame.
+                if large_frame.is_some() {
+                    *lists = FetchLists::default();
+                }
+                wide.reserve().await;
+                if let Some(Err(error)) =
+                    large_frame.map(|it| decode_body_into(&meta.header, it, &mut lists.request))
+                {
+                    return Outcome::Close(error);
+                }
             }
-            Err(mut response) => {
-                outcome(&ctx, &meta, &mut response, (received, None, false), memory)
-            }
+            wide.limit_wait(&mut lists.request);
+            let outcome = serve_consumer(&ctx, &meta, lists, received).await;
+            let has_records =
+                matches!(&outcome, Outcome::Fetched(.., memory) if memory.bytes() > 0);
+            wide.finish(ctx.client.env(), has_records).await;
+            outcome
+        })));
+    }
+    Ok(timer.measure(Box::pin(async move { serve_consumer(&ctx, &meta, lists, received).await })))
+}
+
+async fn serve_consumer(
+    ctx: &Broker,
+    meta: &RequestContext,
+    mut lists: Box<FetchLists>,
+    received: Nanos,
+) -> Outcome {
+    let mut memory = consumer_memory(ctx, meta);
+    match handle(ctx, meta, &mut lists, &mut memory).await {
+        Ok(times) => {
+            let outcome =
+                outcome(ctx, meta, &mut lists.response, (received, Some(times), false), memory);
+            ctx.fetch_lists.keep(lists);
+            outcome
         }
-    })))
+        Err(mut response) => outcome(ctx, meta, &mut response, (received, None, false), memory),
+    }
 }
 
 fn outcome(
@@ -122,10 +149,6 @@ fn outcome(
         }
         (frame, _) => frame.map_or_else(Outcome::Close, Outcome::Response),
     }
-}
-
-fn named_partitions(request: &FetchRequest) -> usize {
-    request.topics.iter().map(|topic| topic.partitions.len()).sum()
 }
 
 /// Estimates the size of a response without the records that it only refers to.
@@ -155,14 +178,6 @@ async fn handle(
 ) -> Result<FetchTimes, FetchResponse> {
     let (env, version) = (ctx.client.env(), meta.version());
     let (begun, FetchLists { request, wanted, .. }) = (env.now(), &mut *lists);
-    let _list_memory = match named_partitions(request) {
-        count if count > UNCOUNTED_PARTITIONS_MAX && is_full_fetch(request) => {
-            let mut memory = ctx.list_memory.fetches.reservation();
-            Box::pin(memory.reserve(count * PARTITION_BYTES)).await;
-            Some(memory)
-        }
-        _ => None,
-    };
     let opened = ctx.fetch_sessions.open(
         begun,
         session_client(meta),

@@ -41,25 +41,22 @@ pub(super) fn start(
     context: RequestContext,
     reader: Reader,
 ) -> Result<ResponseFuture, RequestError> {
-    let mut response = start_on_broker(Rc::clone(&broker), context.clone(), reader.clone())?;
+    let first = start_on_broker(Rc::clone(&broker), context.clone(), reader.clone())?;
     Ok(Box::pin(async move {
-        let mut memory = broker.list_memory.responses.reservation();
-        loop {
-            let bytes = match response.await {
-                Outcome::Response(frame) if frame.len >= DIRECT_RECEIVE_BYTES => {
-                    // A list that keeps growing must not wait again and again.
-                    if memory.bytes() > 0 || memory.try_resize(frame.len) {
-                        return Outcome::Acquired(frame, memory);
-                    }
-                    frame.len
+        let (mut memory, bytes) = match first.await {
+            Outcome::Response(frame) if frame.len >= DIRECT_RECEIVE_BYTES => {
+                let mut memory = broker.list_memory.responses.of(frame.len).reservation();
+                if memory.try_resize(frame.len) {
+                    return Outcome::Acquired(frame, memory);
                 }
-                outcome => return outcome,
-            };
-            memory.reserve(bytes).await;
-            response = match start_on_broker(Rc::clone(&broker), context.clone(), reader.clone()) {
-                Ok(response) => response,
-                Err(error) => return Outcome::Close(error),
-            };
+                (memory, frame.len)
+            }
+            outcome => return outcome,
+        };
+        memory.reserve(bytes).await;
+        match start_on_broker(broker, context, reader) {
+            Ok(second) => second.await.holding(memory),
+            Err(error) => Outcome::Close(error),
         }
     }))
 }

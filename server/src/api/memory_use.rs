@@ -2,6 +2,9 @@
 
 use std::rc::Rc;
 
+use millrace_config::BrokerConfig;
+use millrace_config::resource_limits::ChargedMemory;
+use millrace_engine::boot::shard_buffer_bytes;
 use millrace_engine::shard::call::GetStats;
 use millrace_engine::shard::stats::{MemoryStats, ShardStats};
 
@@ -28,11 +31,11 @@ impl ShardMemory {
     /// `stats` are those of the broker's shard.
     pub(crate) fn of(broker: &Broker, stats: &ShardStats) -> Self {
         let FrameBudgets { growing, arrived, oversize, names, .. } = &broker.frame_budgets;
-        let budgets = [&broker.request_memory, growing, arrived, oversize, names];
+        let budgets = [&broker.request_memory, growing, arrived, oversize];
         Self {
             engine: stats.memory,
             read_cache: stats.read_cache_bytes,
-            requests: budgets.into_iter().map(MemoryBudget::used).sum(),
+            requests: budgets.into_iter().map(MemoryBudget::used).sum::<usize>() + names.used(),
             lists: broker.fetch_sessions.counts()[1] * PARTITION_BYTES
                 + broker.list_memory.responses.used()
                 + broker.list_memory.fetches.used(),
@@ -54,11 +57,15 @@ pub(super) async fn open_connections(broker: &Rc<Broker>) -> usize {
     open
 }
 
-/// Adds up the shards. The read cache comes last, and is the only use that the kernel can take back.
-pub(crate) fn by_use(shards: &[ShardMemory]) -> [(&'static str, usize); 10] {
+/// The uses add up to the resident memory and the sockets. Only the read cache can be taken back by the kernel.
+pub(crate) fn by_use(
+    config: &BrokerConfig,
+    shards: &[ShardMemory],
+    charged: ChargedMemory,
+) -> Vec<(&'static str, u64)> {
     let sum = |get: fn(&ShardMemory) -> usize| shards.iter().map(get).sum();
     let shared = |get: fn(&ShardMemory) -> usize| shards.iter().map(get).max().unwrap_or(0);
-    [
+    let counted = [
         ("requests", shared(|it| it.requests)),
         ("lists", shared(|it| it.lists)),
         ("records", sum(|it| it.engine.records)),
@@ -68,8 +75,23 @@ pub(crate) fn by_use(shards: &[ShardMemory]) -> [(&'static str, usize); 10] {
         ("producers", shared(|it| it.engine.producers)),
         ("groups", shared(|it| it.engine.groups)),
         ("connections", sum(|it| it.connections)),
+    ];
+    let mut uses = Vec::from(counted.map(|(name, bytes)| (name, bytes as u64)));
+    uses.push(("program", charged.program));
+    let mut rest = charged.resident.saturating_sub(uses.iter().map(|(_, bytes)| bytes).sum());
+    let pool_bytes = usize::try_from(config.pool_bytes()).unwrap_or(usize::MAX);
+    // A shard that was never busy has not touched all of its buffers, and the cache notices only later that the kernel has taken its pages.
+    for (name, bytes_max) in [
+        ("shards", shard_buffer_bytes(shards.len(), pool_bytes)),
         ("read_cache", sum(|it| it.read_cache)),
-    ]
+        ("other", usize::MAX),
+    ] {
+        let bytes = rest.min(bytes_max as u64);
+        rest -= bytes;
+        uses.push((name, bytes));
+    }
+    uses.extend(charged.sockets.map(|bytes| ("sockets", bytes)));
+    uses
 }
 
 /// A line `use=bytes` for each use, which DescribeConfigs calls `millrace.memory.use`.
@@ -81,5 +103,7 @@ pub(super) async fn describe(broker: &Rc<Broker>) -> String {
     for shard in 0..broker.client.shards() {
         shards.push(on_shard(broker, shard, measure).await);
     }
-    by_use(&shards).map(|(name, bytes)| format!("{name}={bytes}")).join("\n")
+    let charged = broker.client.env().run_blocking(ChargedMemory::current).await;
+    let uses = by_use(&broker.config, &shards, charged.unwrap_or_default());
+    Vec::from_iter(uses.iter().map(|(name, bytes)| format!("{name}={bytes}"))).join("\n")
 }

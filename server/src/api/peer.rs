@@ -124,8 +124,10 @@ impl Peer {
     /// client that pretends only gets what it would get below the limit.
     #[cold]
     pub(super) fn claim_reserve(&self, client_id: &str) -> Result<(), RequestError> {
-        let is_broker = client_id.starts_with("broker-") || client_id.parse::<NodeId>().is_ok();
-        let is_tool = ["adminclient-", "millrace-"].iter().any(|it| client_id.starts_with(it));
+        let starts_with = |starts: [&str; 2]| starts.iter().any(|it| client_id.starts_with(it));
+        let is_broker =
+            starts_with(["broker-", "raft-client-"]) || client_id.parse::<NodeId>().is_ok();
+        let is_tool = starts_with(["adminclient-", "millrace-"]);
         self.is_on_reserve.set(!is_broker);
         if is_broker || is_tool { Ok(()) } else { Err(RequestError::TooManyConnections) }
     }

@@ -108,7 +108,7 @@ fn put_broker(out: &mut Exposition, broker: &AdminState) {
 }
 
 pub(super) fn put_process(out: &mut Exposition) {
-    let ProcessStats { cpu_s, start_s, resident_bytes, threads, open_fds, .. } =
+    let ProcessStats { cpu_s, start_s, resident_bytes, threads, open_fds } =
         ProcessStats::current();
     let mut put = |kind, name, help: &str, value: Option<f64>| {
         if let Some(value) = value {

@@ -15,8 +15,6 @@ pub(super) struct ProcessStats {
     pub(super) start_s: Option<f64>,
     /// Resident memory. Bytes.
     pub(super) resident_bytes: Option<u64>,
-    /// The part of it that is mapped from files. Bytes.
-    pub(super) program_bytes: Option<u64>,
     pub(super) threads: Option<u64>,
     pub(super) open_fds: Option<u64>,
 }
@@ -43,7 +41,6 @@ impl ProcessStats {
                 .zip(named_field(machine, "btime "))
                 .map(|(s, boot)| s + boot as f64),
             resident_bytes: named_field(status, "VmRSS:").map(|kib| kib * 1024),
-            program_bytes: named_field(status, "RssFile:").map(|kib| kib * 1024),
             threads: named_field(status, "Threads:"),
             open_fds: None,
         }

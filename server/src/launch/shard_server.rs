@@ -223,7 +223,8 @@ fn share_memory(
 ) -> MemoryBudget {
     let Broker { node, response_memory, list_memory, .. } = broker;
     let mut requests = MemoryBudget::new(node.frame_budgets.main_bytes);
-    let mut budgets = vec![&mut requests, &mut list_memory.responses, &mut list_memory.fetches];
+    let mut budgets = vec![&mut requests];
+    budgets.extend(list_memory.budgets());
     budgets.extend(node.frame_budgets.budgets());
     let log_dirs = node.client.log_dirs();
     let (consumers, followers) = response_memory.budgets(log_dirs.count());

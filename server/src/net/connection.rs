@@ -24,7 +24,8 @@ use super::socket_memory::BufferGrants;
 use crate::api::{self, Broker, Peer, Service, activity};
 use crate::limits::{
     ACK_POLL_INTERVAL_MS, DIRECT_RECEIVE_BYTES, RESERVE_CONNECTION_MS, SEND_BYTES,
-    STALL_CHECK_INTERVAL_MS, STALL_PROGRESS_BYTES_MIN, STALL_TIMEOUT_MS,
+    SILENT_RESERVE_CONNECTION_MS, STALL_CHECK_INTERVAL_MS, STALL_PROGRESS_BYTES_MIN,
+    STALL_TIMEOUT_MS,
 };
 use crate::memory_budget::{MemoryBudget, Reservation, ResponseMemory};
 use crate::metrics::AuthenticationResult;
@@ -393,11 +394,8 @@ impl<S: StreamSocket> Connection<S> {
     /// Returns when no byte has been received or sent for `connections.max.idle.ms`. Time during which the
     /// client waits for a response or is paused does not count. A connection from the reserve ends sooner.
     async fn watch_idleness(&self) -> CloseReason {
-        if self.peer.is_on_reserve.get() {
-            self.node.client.env().sleep_until(self.now().plus_ms(RESERVE_CONNECTION_MS)).await;
-            if self.peer.is_on_reserve.get() {
-                return api::RequestError::TooManyConnections.into();
-            }
+        if self.peer.is_on_reserve.get() && Box::pin(self.outlasts_reserve()).await {
+            return api::RequestError::TooManyConnections.into();
         }
         let Some(idle_ms) = self.node.config.network.idle_ms_max else {
             return std::future::pending().await;
@@ -412,6 +410,21 @@ impl<S: StreamSocket> Connection<S> {
                 return CloseReason::Idle(idle_ms);
             }
         }
+    }
+
+    /// Waits until a connection from the reserve has to end, or has turned out to be that of a broker. It cuts no request short.
+    async fn outlasts_reserve(&self) -> bool {
+        let (env, accepted) = (self.node.client.env(), self.last_progress.get());
+        env.sleep_until(accepted.plus_ms(SILENT_RESERVE_CONNECTION_MS)).await;
+        if self.last_progress.get() != accepted {
+            env.sleep_until(accepted.plus_ms(RESERVE_CONNECTION_MS)).await;
+        }
+        while self.peer.is_on_reserve.get()
+            && (!self.session.borrow().is_idle() || self.is_sending.get())
+        {
+            env.sleep_until(self.now().plus_ms(STALL_CHECK_INTERVAL_MS)).await;
+        }
+        self.peer.is_on_reserve.get()
     }
 
     /// Returns when the client has stopped reading a response while other clients need its memory.
@@ -449,7 +462,10 @@ impl<S: StreamSocket> Connection<S> {
                     if now.acknowledged
                         < last.acknowledged.saturating_add(STALL_PROGRESS_BYTES_MIN) =>
                 {
-                    response.memory.set_stalled(true);
+                    // A very long list fills its budget alone, and its reader would have to begin again after each hiccup.
+                    let lists = self.node.broker().map(|it| &it.list_memory.responses);
+                    let is_patient = lists.is_some_and(|it| it.is_large(&response.memory));
+                    response.memory.set_stalled(!is_patient);
                     if must_disconnect(last, &now, response.memory.budget()) {
                         return Some(now.at.ms_since(last.at));
                     }

@@ -44,6 +44,11 @@ pub enum CloseReason {
     /// A request could not be received for lack of memory.
     #[error("no memory for the request within {MEMORY_WAIT_MS} ms (queued.max.request.bytes)")]
     MemoryTimeout,
+    /// The same, and its socket has no room to wait.
+    #[error(
+        "too many requests wait for memory (millrace.memory.bytes, millrace.socket.memory.bytes)"
+    )]
+    TooManyWaiting,
     /// The client stopped reading a response while other clients needed its memory.
     #[error("the client stopped reading for {0} ms while other clients needed the memory")]
     Stalled(u64),
@@ -77,6 +82,7 @@ impl CloseReason {
             | Self::HandshakeTimeout(_)
             | Self::SlowHandshake(_)
             | Self::MemoryTimeout
+            | Self::TooManyWaiting
             | Self::StalledRequest(_)
             | Self::Stalled(_) => true,
         }

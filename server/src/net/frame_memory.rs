@@ -156,7 +156,8 @@ impl<S: StreamSocket> Connection<S> {
         if WITHOUT_MANY_NAMES.contains(&api) || self.node.may_use_reserve(&self.peer, api_key) {
             return None;
         }
-        reserve_if(true, &self.node.frame_budgets.names, names_budget(frame_bytes)).await
+        let bytes = names_budget(frame_bytes);
+        reserve_if(true, self.node.frame_budgets.names.of(bytes), bytes).await
     }
 
     /// Takes the memory from the first budget that has it.
@@ -184,6 +185,8 @@ impl<S: StreamSocket> Connection<S> {
         };
         let reserved = async { Ok(race(usual, race(oversize, alternatives)).await) };
         let timeout = async {
+            let is_urgent = self.node.may_use_reserve(&self.peer, api_key);
+            let _place = if is_urgent { None } else { self.buffers.begin_wait()? };
             self.await_standstill(if is_oversize { &budgets.oversize } else { &main }).await;
             Err(CloseReason::MemoryTimeout)
         };

@@ -11,6 +11,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use millrace_config::BrokerConfig;
 use millrace_io::network::{SocketOptions, StreamSocket};
 
+use super::disconnect::CloseReason;
+
 /// A smaller buffer has no room for a segment on loopback. Bytes.
 const GRANT_BYTES_MIN: usize = 64 * 1024;
 /// About what the kernel lets a buffer grow to by default. Bytes.
@@ -25,6 +27,8 @@ pub(super) struct SocketMemory {
     granted_bytes: AtomicUsize,
     grants: AtomicUsize,
     connections: AtomicUsize,
+    /// Each connection that waits for the memory of a request has a clone.
+    waiting: Arc<()>,
 }
 
 impl SocketMemory {
@@ -34,6 +38,7 @@ impl SocketMemory {
             granted_bytes: 0.into(),
             grants: 0.into(),
             connections: 0.into(),
+            waiting: Arc::default(),
         })
     }
 }
@@ -114,6 +119,13 @@ impl BufferGrants {
         memory.is_some_and(|it| it.connections.load(Relaxed) > it.bytes_max / RECEIVED_BYTES_MAX)
     }
 
+    /// The buffer of a connection fills up while it waits for the memory of a request, so only so many may wait.
+    pub fn begin_wait(&self) -> Result<Option<Arc<()>>, CloseReason> {
+        let Some(memory) = &self.memory else { return Ok(None) };
+        let has_room = Arc::strong_count(&memory.waiting) <= memory.bytes_max / GRANT_BYTES_MIN;
+        has_room.then(|| Some(Arc::clone(&memory.waiting))).ok_or(CloseReason::TooManyWaiting)
+    }
+
     /// The client sends much at once.
     pub fn on_large_receive(&self, socket: &impl StreamSocket) {
         if let Some(bytes) = self.receive.as_ref().and_then(Grant::adjust) {
@@ -144,6 +156,16 @@ mod tests {
 
     fn grant(memory: &Arc<SocketMemory>) -> Grant {
         Grant { memory: Arc::clone(memory), bytes: Cell::new(0) }
+    }
+
+    #[test]
+    fn only_as_many_connections_wait_as_their_buffers_have_room() {
+        let memory = Some(SocketMemory::new(3 * GRANT_BYTES_MIN));
+        let buffers = BufferGrants { receive: None, send: None, memory };
+        let mut places = Vec::from_iter((0..10).map_while(|_| buffers.begin_wait().ok()));
+        assert_eq!(places.len(), 3);
+        places.pop();
+        assert!(buffers.begin_wait().is_ok() && BufferGrants::default().begin_wait().is_ok());
     }
 
     #[test]

@@ -1,46 +1,59 @@
 //! `millrace.list.memory.bytes`: long lists do not multiply with the clients that ask for them.
 
-use std::time::Instant;
-
+use millrace::protocol::messages::describe_configs::{
+    DescribeConfigsRequest, DescribeConfigsRequestResource,
+};
 use millrace::protocol::messages::fetch::FetchRequest;
 use millrace::protocol::messages::metadata::{MetadataRequest, MetadataRequestTopic};
 
-use crate::broker::{Broker, pause};
+use crate::broker::{Broker, Client, wait_until};
 use crate::test_requests::{create_topic, fetch};
 
 const LIMIT: &str = "millrace.list.memory.bytes=1048576";
+const SOCKET_LIMIT: &str = "millrace.socket.memory.bytes=1048576";
+const TOPICS: usize = 10_000;
 
-#[test]
-fn large_responses_wait_for_the_memory_of_a_stalled_reader() {
-    const TOPICS: usize = 10_000;
-    let broker = Broker::start("list-limit", &[LIMIT, "millrace.socket.memory.bytes=1048576"]);
+/// Each topic takes about 200 bytes of the response.
+fn metadata(topics: usize) -> MetadataRequest {
     let topic = |index| MetadataRequestTopic {
         name: Some(format!("{index:0200}").into()),
         ..Default::default()
     };
-    let topics = Some((0..TOPICS).map(topic).collect());
-    let request =
-        MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() };
-    let _stalled = [(); 2].map(|()| {
-        let mut client = broker.connect();
-        client.send(&request, 12);
-        client
-    });
-    broker.wait_for_log("stopped reading for");
-    assert_eq!(broker.connect().call(&request, 12).topics.len(), TOPICS);
+    let topics = Some((0..topics).map(topic).collect());
+    MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() }
+}
+
+fn list_bytes(client: &mut Client) -> usize {
+    let resource = DescribeConfigsRequestResource {
+        resource_type: 4,
+        resource_name: "1".into(),
+        configuration_keys: Some(vec!["millrace.memory.use".into()]),
+    };
+    let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+    let uses = client.call(&request, 4).results.remove(0).configs.remove(0).value.unwrap();
+    uses.lines().find_map(|line| line.strip_prefix("lists=")).unwrap().parse().unwrap()
 }
 
 #[test]
-#[expect(clippy::disallowed_methods, reason = "the broker runs in real time")]
-fn wide_fetches_without_a_session_take_turns() {
+fn idle_wide_fetches_delay_no_other_one() {
     let broker = Broker::start("list-limit-fetches", &[LIMIT]);
     let [mut first, mut second] = [(); 2].map(|()| broker.connect());
     assert_eq!(first.call(&create_topic("a", 400, 1), 7).topics[0].error_code, 0);
     let wide = fetch("a", 1 << 20, (0..400).map(|partition| (partition, 0)));
-    let wait = |max_wait_ms| FetchRequest { max_wait_ms, min_bytes: 1, ..wide.clone() };
-    let (started, id) = (Instant::now(), first.send(&wait(3_000), 12));
-    pause(1_000);
-    assert_eq!(second.call(&wait(0), 12).responses[0].partitions.len(), 400);
-    assert!(started.elapsed().as_secs() >= 3, "it has not waited for the first");
-    assert_eq!(first.receive::<FetchRequest>(id, 12).responses[0].partitions.len(), 400);
+    let idle = FetchRequest { max_wait_ms: i32::MAX, min_bytes: 1, ..wide };
+    first.send(&idle, 12);
+    wait_until(|| list_bytes(&mut second) > 0);
+    assert_eq!(second.call(&idle, 12).responses[0].partitions.len(), 400, "it has no room to wait");
+}
+
+#[test]
+fn a_very_long_list_delays_no_shorter_one() {
+    let broker = Broker::start("list-limit-sizes", &[LIMIT, SOCKET_LIMIT]);
+    let [mut slow, mut waiting, mut other] = [(); 3].map(|()| broker.connect());
+    slow.send(&metadata(TOPICS), 12);
+    wait_until(|| list_bytes(&mut other) > 0);
+    assert_eq!(other.call(&metadata(200), 12).topics.len(), 200);
+    assert!(list_bytes(&mut other) > TOPICS * 200, "the first has kept its memory");
+    assert_eq!(waiting.call(&metadata(TOPICS), 12).topics.len(), TOPICS);
+    broker.wait_for_log("stopped reading for");
 }

@@ -49,10 +49,7 @@ pub const GROUPS: &[(&[&str], &[Test])] = &[
     ),
     (
         &["millrace.list.memory.bytes"],
-        &[(
-            "server/tests/server/list_limit.rs",
-            "large_responses_wait_for_the_memory_of_a_stalled_reader",
-        )],
+        &[("server/tests/server/list_limit.rs", "a_very_long_list_delays_no_shorter_one")],
     ),
     (
         &["millrace.socket.memory.bytes"],

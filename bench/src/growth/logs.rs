@@ -1,5 +1,7 @@
 //! The steps with many partitions, segments or keys.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use millrace_client::admin::OffsetSpec;
 use millrace_client::blocking_client::BlockingClient;
@@ -20,6 +22,7 @@ use crate::wait::wait_for;
 pub const TOPIC: &str = "millrace-bench-growth";
 const PARTITIONS_PER_REQUEST: usize = 1_000;
 const TIMEOUT_MS: i32 = 600_000;
+const IDLE_FLUSH_TIME: Duration = Duration::from_secs(12);
 const KEYS_PER_BATCH: usize = 10_000;
 
 /// Whether all of these partitions are served. Each has to end at `end`.
@@ -80,6 +83,8 @@ pub fn partitions(
     meter.wait("the partitions", |client| end_at(client, &all, 0))?;
     meter.end("create")?;
     meter.send(|client| topics.iter().try_for_each(|it| append_to_each(client, it, &indexes)))?;
+    // Otherwise only the larger run would last until the broker moves idle records from its write-ahead log to the segments.
+    sleep(IDLE_FLUSH_TIME);
     meter.end("write a record to each")?;
     for stop in [Stop::Kill, Stop::Clean] {
         meter.restart(stop, |client| end_at(client, &all, 1))?;
@@ -103,7 +108,7 @@ fn delete<'n>(
         })?;
     }
     wait_for("the removal of the directories", || {
-        sleep(std::time::Duration::from_millis(200));
+        sleep(Duration::from_millis(200));
         let mut names = meter.broker.log_dir_entries().map(|it| it.file_name());
         Ok::<_, String>((!names.any(|it| it.to_string_lossy().starts_with(TOPIC))).then_some(()))
     })?;

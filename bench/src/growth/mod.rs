@@ -48,6 +48,9 @@ impl Kind {
         let settings: &[_] = match self {
             Self::Acls => &acls::SETTINGS,
             Self::Keys => &[("log.cleaner.backoff.ms", "100")],
+            Self::Partitions | Self::Topics | Self::Segments => {
+                &[("log.segment.delete.delay.ms", "0")]
+            }
             _ => &[],
         };
         settings.iter().map(|&(name, value)| (name.into(), value.into())).collect()

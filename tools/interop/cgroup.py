@@ -39,6 +39,11 @@ class MemoryCgroup:
         lines = (line.split() for line in (self.path / self.events).read_text().splitlines())
         return next((int(count) for name, count in lines if name == "oom_kill"), 0)
 
+    def anonymous_bytes(self) -> int:
+        """Returns the memory of the cgroup that belongs to no file."""
+        lines = (line.split() for line in (self.path / "memory.stat").read_text().splitlines())
+        return next(int(count) for name, count in lines if name in ("rss", "anon"))
+
     def remove(self):
         if self.path is not None and self.path.exists():
             self.path.rmdir()

@@ -2,6 +2,7 @@
 
 import functools
 import itertools
+import json
 import os
 import platform
 import random
@@ -48,11 +49,14 @@ class Loads:
         host, port = bootstrap.split(":")
         self.connect = functools.partial(Connection, int(port), 20, host)
         self.choices, self.stop, self.numbers = choices, threading.Event(), itertools.count(1 << 40)
+        # Busy threads would delay the start of each further one.
+        self.go = threading.Event()
         self.threads: list[threading.Thread] = []
         self.batches = [wire.batch([choices.randbytes(size)]) for size in (MIB, 10 * MIB, 16_000)]
 
     def begin(self, step: Callable[[Connection], object], connections: int) -> None:
         def repeat() -> None:
+            self.go.wait()
             while not self.stop.wait(0.2):
                 with suppress(OSError), self.connect() as connection:
                     while not self.stop.is_set():
@@ -67,6 +71,7 @@ class Loads:
             thread.join()
         self.threads.clear()
         self.stop.clear()
+        self.go.clear()
 
     def new_producer(self, connection: Connection) -> None:
         """Its id could be from another broker."""
@@ -140,6 +145,7 @@ class Loads:
         for step, connections in loads:
             if begins_all or self.choices.random() < 0.6:
                 self.begin(step, connections)
+        self.go.set()
 
 
 class Container:
@@ -273,9 +279,18 @@ def crowd(context: Context) -> None:
         expect(count == 2000, f"the broker has served {count} clients")
         follower, tool = connect(), connect()
         expect(is_served(follower, "broker-2-fetcher-0") and is_served(tool, "adminclient-1"), "the reserve is missing")
-        report = subprocess.run([Path(Millrace.binary).with_name("millrace-tools"), "health", "--bootstrap-server", broker.bootstrap],
-                                capture_output=True, text=True, timeout=60, check=False).stdout
-        expect("almost as many connections as they accept" in report, report)
+
+        def health(*options: str) -> str:
+            line = [Path(Millrace.binary).with_name("millrace-tools"), "health", "--bootstrap-server", broker.bootstrap, *options]
+            return subprocess.run(line, capture_output=True, text=True, timeout=60, check=False).stdout
+        expect("almost as many connections as they accept" in (report := health()), report)
+        uses = json.loads(health("--memory", "--output", "json"))["brokers"][0]["memory_bytes"]
+        # Files count for the cgroup that has read them first.
+        total, charged = sum(uses.values()) - uses["program"] - uses.get("sockets", 0), broker.group.anonymous_bytes()
+        expect(abs(total - charged) < charged / 10, f"the kernel charges {charged} bytes for {uses}")
         expect(not is_served(tool, "application"), "the tool has become an application")
+        silent, idle_tool = connect(), connect()
+        expect(is_served(idle_tool, "adminclient-1"), "the reserve is missing")
         time.sleep(12)
+        expect(not is_served(silent, "adminclient-1") and not is_served(idle_tool, "adminclient-1"), "idle clients keep the reserve")
         expect(is_served(follower, "broker-2-fetcher-0"), "the follower has lost its connection")

@@ -1,5 +1,6 @@
 """A machine under QEMU's software emulation, with the kernel of this Debian system, two NUMA nodes, and xfs on an NVMe disk."""
 
+import fcntl
 import itertools
 import re
 import shutil
@@ -68,7 +69,10 @@ def system(architecture: str) -> Path:
         (root / "init").write_text(INIT)
         (root / "init").chmod(0o755)
         shutil.rmtree(work)
-    provision.once(directory, INIT, build)
+    # Several checks can begin at once.
+    with directory.with_suffix(".lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        provision.once(directory, INIT, build)
     return directory
 
 

@@ -52,6 +52,9 @@ pub struct WalRange {
     pub to_offset: Offset,
 }
 
+/// With more segments that are not sealed, a partition does not use the write-ahead log. Each append visits all of them.
+const OPEN_SEGMENTS_MAX: usize = 16;
+
 /// How to commit the appends of a partition.
 #[derive(Debug)]
 pub enum CommitPlan {
@@ -111,7 +114,9 @@ impl<W> Partition<W> {
     /// which alone may use the write-ahead log. From `direct_bytes` bytes on, the segments are written directly.
     pub fn plan_commit(&mut self, can_join: bool, direct_bytes: u64) -> CommitPlan {
         let bytes = self.unscheduled_bytes();
-        let is_rolling = self.open.len() > 1 && self.has_unscheduled_closing();
+        // A producer whose timestamps roll segments faster than they are written has to wait for them.
+        let is_rolling = self.open.len() > 1
+            && (self.open.len() > OPEN_SEGMENTS_MAX || self.has_unscheduled_closing());
         let is_separate = bytes + self.scheduled_bytes() >= DIRECT_APPEND_BYTES_MAX.get();
         let is_direct = bytes >= direct_bytes && (can_join || is_separate);
         let needs_segments = is_rolling || self.has_unlogged_records();
@@ -326,5 +331,23 @@ impl<W> Partition<W> {
             snapshot: segment.snapshot_at_end.take().map(|bytes| (segment.next_offset, bytes)),
             is_active: false,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_metadata::topic_config::TopicConfig;
+
+    use super::*;
+    use crate::partition::test_partition::{append, partition};
+
+    #[test]
+    fn segments_that_roll_faster_than_they_are_written_do_not_pile_up() {
+        let mut partition = partition(TopicConfig { segment_ms: 1, ..TopicConfig::default() });
+        let through_wal = (0..100).take_while(|step| {
+            append(&mut partition, step * 10, 0);
+            matches!(partition.plan_commit(true, u64::MAX), CommitPlan::Wal(_))
+        });
+        assert_eq!(through_wal.count(), OPEN_SEGMENTS_MAX);
     }
 }

@@ -51,15 +51,12 @@ pub(super) fn check(
         added + access.acls.len() + access.credentials.len() + access.tokens.len() + quotas.len();
     // Any user can create tokens, which must not keep an operator from adding a denial.
     let is_token = |record: &MetadataRecord| matches!(record, MetadataRecord::DelegationToken(_));
-    let (total, limit, what) = match records.iter().any(is_token) && total <= limit {
-        true => (added + access.tokens.len(), limit / 2, "tokens"),
-        false => (total, limit, "ACLs, credentials, tokens and quotas"),
-    };
+    let limit = if records.iter().any(is_token) { limit - limit / 8 } else { limit };
     if added == 0 || total <= limit {
         return Ok(());
     }
     Err(ControllerError::PolicyViolation(format!(
-        "There would be {total} {what}, but a broker has memory for {limit}. \
+        "There would be {total} ACLs, credentials, tokens and quotas, but a broker has memory for {limit}. \
          Delete some, give the brokers more memory, or raise {LIMIT_SETTING}."
     )))
 }
@@ -71,18 +68,20 @@ mod tests {
     use crate::record::{AccessControlEntry, DelegationToken};
 
     #[test]
-    fn tokens_leave_half_of_the_limit_to_acls() {
+    fn tokens_leave_an_eighth_of_the_limit_to_acls() {
         let token = |id: &str| {
             MetadataRecord::from(DelegationToken { token_id: id.into(), ..Default::default() })
         };
         let mut builder = ImageBuilder::new(&MetadataImage::default());
-        builder.apply(token("a")).unwrap();
+        for id in 0..7 {
+            builder.apply(token(&id.to_string())).unwrap();
+        }
         let passes = |record, limit| check(builder.image(), &[record], limit).is_ok();
         assert_eq!(
-            [passes(token("b"), 3), passes(token("b"), 4), passes(token("a"), 1)],
+            [passes(token("new"), 8), passes(token("new"), 9), passes(token("0"), 1)],
             [false, true, true]
         );
         let acl = || AccessControlEntry::default().into();
-        assert_eq!([passes(acl(), 1), passes(acl(), 2)], [false, true]);
+        assert_eq!([passes(acl(), 7), passes(acl(), 8)], [false, true]);
     }
 }

@@ -22,11 +22,12 @@ use super::state::{LogDirContents, RecoveredBrokerState};
 use crate::log::file_names::{
     DirectoryKind, FileKind, FileState, LogFileName, PartitionDirectoryName, directory_name,
 };
+use crate::log::found_files::FoundFiles;
 use crate::log::missing_partitions::{
     MISSING_PARTITIONS, MissingPartition, format_missing_partitions, parse_missing_partitions,
 };
 use crate::log::offset_checkpoint::{LogOffsets, RECOVERY_POINTS, merge_offsets};
-use crate::log::partition_metadata::PARTITION_METADATA;
+use crate::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
 use crate::storage::limits::{CONCURRENT_OPENS_MAX, SMALL_FILE_BYTES_MAX};
 use crate::storage::recovery::read_redo::RedoReader;
 use crate::storage::write::checkpoint_files::{
@@ -82,14 +83,25 @@ struct Replica<'a> {
     redo: &'a [RedoRecord],
 }
 
+/// The names in a directory are kept for its opening if there are at most so many.
+const FOUND_FILES_MAX: usize = 16;
+
+enum Checked {
+    Missing(MissingPartition),
+    Found(Box<FoundFiles>),
+    /// Nothing is missing, and nothing is worth keeping.
+    Present,
+}
+
 /// Returns the partitions whose records are missing, logs them, and records them in their log directories. `moved` are the partitions
-/// that are in another log directory than the metadata say.
+/// that are in another log directory than the metadata say. Also returns what it has read of the other directories, so that opening
+/// them need not read it again.
 pub(super) async fn find_missing_logs(
     env: &Env,
     settings: &EngineSettings,
     broker: &RecoveredBrokerState,
     (image, moved): (&MetadataImage, &BTreeMap<TopicPartition, Uuid>),
-) -> Result<BTreeSet<TopicPartition>, BootError> {
+) -> Result<(BTreeSet<TopicPartition>, BTreeMap<TopicPartition, Box<FoundFiles>>), BootError> {
     let log_dirs = &broker.identity.log_dirs;
     let mut recorded = BTreeMap::new();
     let mut ends = LogOffsets::clone(&broker.common.recovery_points);
@@ -125,18 +137,19 @@ pub(super) async fn find_missing_logs(
         Some(Replica { id, topic: Arc::clone(&topic.name), log_dir, ends, end_by_name, redo })
     });
     let replicas: Vec<_> = replicas.filter(Replica::had_directory).collect();
+    let mut found = BTreeMap::new();
     for replicas in replicas.chunks(CONCURRENT_OPENS_MAX) {
         let dirs = Vec::from_iter(replicas.iter().map(|replica| replica.dir(settings)));
         // If one of them is missing or unreadable, each check lists its own.
         let mut listings = env.list_dirs(&dirs).await.unwrap_or_default().into_iter();
         let checks = replicas.iter().zip(&dirs);
         let checks = checks.map(|(replica, dir)| replica.check(env, broker, dir, listings.next()));
-        for (replica, missing) in replicas.iter().zip(join_all(checks).await) {
-            // Opening the partition reports a directory that cannot be read.
-            if let (Ok(Some(missing)), Some((_, now))) =
-                (missing, recorded.get_mut(&replica.log_dir))
-            {
-                now.push(missing);
+        for (replica, state) in replicas.iter().zip(join_all(checks).await) {
+            match (state, recorded.get_mut(&replica.log_dir)) {
+                (Ok(Checked::Missing(missing)), Some((_, now))) => now.push(missing),
+                (Ok(Checked::Found(files)), _) => drop(found.insert(replica.id, files)),
+                // Opening the partition reports a directory that cannot be read.
+                _ => {}
             }
         }
     }
@@ -145,7 +158,7 @@ pub(super) async fn find_missing_logs(
         report(env, settings.log_dir(index), &before, &now).await;
         all.extend(now.iter().map(|missing| missing.log.partition));
     }
-    Ok(all)
+    Ok((all, found))
 }
 
 impl Replica<'_> {
@@ -157,23 +170,38 @@ impl Replica<'_> {
         settings.log_dir(self.log_dir).join(directory_name(&self.topic, self.id.partition))
     }
 
-    /// Describes the replica's log if it is missing.
     async fn check(
         &self,
         env: &Env,
         broker: &RecoveredBrokerState,
         dir: &Path,
         listing: Option<Vec<DirEntry>>,
-    ) -> Result<Option<MissingPartition>, BootError> {
-        let has_segments = match listing {
-            Some(files) => files.iter().any(is_segment),
-            None => list_if_present(env, dir).await?.iter().any(is_segment),
+    ) -> Result<Checked, BootError> {
+        let files = match listing {
+            Some(files) => files,
+            None => list_if_present(env, dir).await?,
         };
         let stored = read_partition_metadata(env, dir).await?;
         let is_of_other_topic = stored.is_some_and(|stored| stored.topic_id != self.id.topic_id);
-        if has_segments && !is_of_other_topic {
-            return Ok(None);
+        if is_of_other_topic || !files.iter().any(is_segment) {
+            let missing = self.without_segments(env, broker, stored, is_of_other_topic).await;
+            return Ok(missing.map_or(Checked::Present, Checked::Missing));
         }
+        let Some(metadata) = stored.filter(|_| files.len() <= FOUND_FILES_MAX) else {
+            return Ok(Checked::Present);
+        };
+        let names = Vec::from_iter(files.iter().map(|file| file.name.as_str())).join("/");
+        Ok(Checked::Found(Box::new(FoundFiles { dir: dir.to_owned(), metadata, names })))
+    }
+
+    /// Describes the replica's log if it is missing.
+    async fn without_segments(
+        &self,
+        env: &Env,
+        broker: &RecoveredBrokerState,
+        stored: Option<PartitionMetadata>,
+        is_of_other_topic: bool,
+    ) -> Option<MissingPartition> {
         let mut ends = self.ends.clone();
         // Kafka's logs have generation 0.
         let by_name = self.end_by_name.filter(|_| !is_of_other_topic).map(|end| (self.log(0), end));
@@ -181,14 +209,14 @@ impl Replica<'_> {
         let Some(stored) = stored.filter(|_| !is_of_other_topic) else {
             merge_offsets(&mut ends, self.redo_ends(env).await);
             let last = ends.into_iter().max_by_key(|(_, end)| *end);
-            return Ok(last.map(|(log, end)| self.missing(log, end)));
+            return last.map(|(log, end)| self.missing(log, end));
         };
         // A log has no segment file while it is empty or being truncated, or while the write-ahead log has all of it.
         let is_start = |redo: &RedoRecord| {
             redo.position == 0 && stored.is_redo_valid(redo.generation, redo.segment)
         };
         if stored.pending_change.is_some() || self.redo.iter().any(is_start) {
-            return Ok(None);
+            return None;
         }
         if !broker.common.may_have_holes {
             // Without flushes, a power failure may have taken the earlier redo records.
@@ -196,7 +224,7 @@ impl Replica<'_> {
         }
         let log = self.log(stored.generation);
         let start = broker.common.log_starts.get(&log).copied().unwrap_or(0);
-        Ok(ends.get(&log).filter(|end| **end > start).map(|end| self.missing(log, *end)))
+        ends.get(&log).filter(|end| **end > start).map(|end| self.missing(log, *end))
     }
 
     /// The offset after the last redo record of each generation.

@@ -410,9 +410,9 @@ impl Metadata {
         let strays = Strays { env, settings, image, broker };
         let unfinished = complete_moves(&strays).await?;
         let mut moved = locate_partitions(&strays).await?;
-        let missing = find_missing_logs(env, settings, broker, (image, &moved)).await?;
+        let (missing, found) = find_missing_logs(env, settings, broker, (image, &moved)).await?;
         strays.sweep().await?;
-        broker.common.missing_logs = missing;
+        (broker.common.missing_logs, broker.common.found_files) = (missing, found);
         if let Self::Cluster(metadata) = self {
             moved.extend(broker.common.missing_logs.iter().map(|id| (*id, DIRECTORY_LOST)));
             metadata.assign_log_dirs(env, settings, log_dirs, &mut moved).await?;
@@ -501,6 +501,7 @@ async fn open_metadata_log(
         segment_checkpoint: None,
         truncation: None,
         copy: None,
+        found: None,
     };
     let mut recovered = recover_metadata_log(storage, open).await?;
     // Topics must be deletable on a full disk, which takes a write to the last block of this log.

@@ -157,6 +157,7 @@ impl RecoveredBrokerState {
         };
         let log_starts = take_owned(&mut self.common.log_starts);
         let clean_offsets = take_owned(&mut self.common.clean_offsets);
+        let found_files = std::mem::take(&mut self.common.found_files);
         let is_needed = !self.common.was_clean;
         let directories = &self.common.log_dirs;
         let is_of = |file: &WalFileFound, shard| {
@@ -189,6 +190,9 @@ impl RecoveredBrokerState {
         }
         for (log, offset) in clean_offsets {
             by_shard[owner(log.partition)].clean_offsets.insert(log, offset);
+        }
+        for (partition, found) in found_files {
+            by_shard[owner(partition)].found_files.insert(partition, found);
         }
         for (partition, redo) in std::mem::take(&mut self.redo) {
             by_shard[owner(partition)].redo.insert(partition, redo);

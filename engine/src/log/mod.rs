@@ -6,6 +6,7 @@ pub mod corruption;
 pub mod end_mark;
 pub mod file_names;
 pub mod first_segment;
+pub mod found_files;
 pub mod index;
 pub mod index_check;
 pub mod meta_properties;

@@ -26,6 +26,7 @@ use super::log_dir_moves::{CompleteCopy, StartedMove};
 use super::tiering::job::{TieringJob, TieringResult};
 use super::tiering::{LogVersion, Rebuild};
 use crate::compaction::LastRecord;
+use crate::log::found_files::FoundFiles;
 use crate::log::offset_checkpoint::LogOffsets;
 use crate::log::quarantine_note::QuarantineNote;
 use crate::log::segment::SealedSegment;
@@ -490,6 +491,8 @@ pub struct Open {
     pub truncation: Option<Truncation>,
     /// The copy in the same log directory, if the partition was moved here.
     pub copy: Option<CompleteCopy>,
+    /// What the start has read of the directory, if this is the first attempt to open it.
+    pub found: Option<Box<FoundFiles>>,
 }
 
 /// Removes the end of a log, or all of it.

@@ -81,6 +81,7 @@ use tiering::{PendingRaises, TieredLogs};
 use truncation::Truncations;
 
 use self::replication::mirroring::MIRROR_STEPS;
+use crate::log::found_files::FoundFiles;
 use crate::log::offset_checkpoint::LogOffsets;
 use crate::partition::Partition;
 use crate::partition::append::Clock;
@@ -229,6 +230,8 @@ pub struct RecoveredState {
     pub redo: RedoByPartition,
     /// Segment checkpoints for partitions of this shard.
     pub segment_checkpoints: BTreeMap<TopicPartition, Arc<SegmentCheckpoint>>,
+    /// What the start has read of their directories.
+    pub found_files: BTreeMap<TopicPartition, Box<FoundFiles>>,
     /// Log start offsets from the checkpoint file.
     pub log_starts: LogOffsets,
     /// For compacted logs, the offset up to which each is clean.
@@ -270,6 +273,7 @@ impl Shard {
         let RecoveredState {
             redo,
             segment_checkpoints,
+            found_files,
             log_starts,
             clean_offsets,
             next_wal_sequence,
@@ -308,7 +312,7 @@ impl Shard {
             log_changes: LogChanges::default(),
             image: Arc::default(),
             log_dirs,
-            recovery: Recovery::new(redo, segment_checkpoints, old_registration),
+            recovery: Recovery::new(redo, segment_checkpoints, found_files, old_registration),
             unserved: UnservedPartitions::new(missing_logs),
             truncations: Truncations::default(),
             moves: LogDirMoves::default(),

@@ -158,9 +158,9 @@ fn a_clean_start_reads_a_small_segment_once() {
         run_broker(&sim, settings(1), move |client| create_with(client, count));
         sim.op_kinds()[earlier..].iter().filter(|kind| **kind == OpKind::Read).count()
     });
-    // The other reads are of `partition.metadata`, twice, and of the leader epochs.
+    // The other reads are of `partition.metadata` and of the leader epochs.
     let each = (many - few) as f64 / f64::from(PARTITIONS);
-    assert!((each - 4.0).abs() < 0.1, "{each} reads for each partition");
+    assert!((each - 3.0).abs() < 0.1, "{each} reads for each partition");
 }
 
 /// The files of all partitions, with their contents.

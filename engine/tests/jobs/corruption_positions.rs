@@ -241,6 +241,7 @@ fn check_metadata_log((begin, step): (usize, usize)) {
             segment_checkpoint: None,
             truncation: None,
             copy: None,
+            found: None,
         }));
         let opened = open(&Storage::new(env.clone(), settings), job).await;
         opened.map(|recovered| recovered.active.next_offset).map_err(|error| {

@@ -91,6 +91,7 @@ pub fn open_job(leader_epoch: i32, redo: Vec<RedoRecord>, segment_bytes: i32) ->
         segment_checkpoint: None,
         truncation: None,
         copy: None,
+        found: None,
     }))
 }
 

@@ -122,6 +122,7 @@ async fn open(
         segment_checkpoint: None,
         truncation,
         copy: None,
+        found: None,
     };
     let events = RefCell::new(Vec::new());
     let storage = Storage::new(env.clone(), settings);

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
+use std::sync::LazyLock;
 
 use rustix::fs::{fstatfs, syncfs};
 
@@ -13,8 +14,11 @@ const KERNEL_MIN: (u32, u32) = (5, 17);
 
 /// The device number of a file, if its file system can be flushed as a whole. Others, such as those in user space, may ignore the call.
 pub(super) fn flushable_device(file: &File) -> io::Result<Option<u64>> {
-    let version = kernel_version(&rustix::system::uname().release().to_string_lossy());
-    let is_flushable = version.is_some_and(|version| version >= KERNEL_MIN)
+    static IS_RELIABLE: LazyLock<bool> = LazyLock::new(|| {
+        let version = kernel_version(&rustix::system::uname().release().to_string_lossy());
+        version.is_some_and(|version| version >= KERNEL_MIN)
+    });
+    let is_flushable = *IS_RELIABLE
         && [libc::EXT4_SUPER_MAGIC, libc::XFS_SUPER_MAGIC].contains(&fstatfs(file)?.f_type);
     Ok(is_flushable.then_some(file.metadata()?.dev()))
 }

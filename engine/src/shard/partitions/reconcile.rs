@@ -63,6 +63,8 @@ impl Shard {
         let assigned = changed().filter(|of| !had_replica(of) && has_replica(of));
         let added = delta.partitions_created().chain(assigned);
         let offline: Vec<_> = added.filter(|added| !self.open_partition(*added, effects)).collect();
+        // From now on, the directories can change.
+        self.recovery.found_files.clear();
         if let Some(first) = offline.first() {
             tracing::error!(
                 partitions = offline.len(),
@@ -162,6 +164,7 @@ impl Shard {
             segment_checkpoint: self.recovery.segment_checkpoints.get(&id).cloned(),
             truncation: self.pending_truncation(id),
             copy: self.moves.copy_to_open(id),
+            found: self.recovery.found_files.remove(&id),
             topic: Arc::clone(topic),
         };
         effects.push(Effect::Run(Job::Open(Box::new(open))));

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use millrace_formats::types::TopicPartition;
 
 use super::running_opens::RunningOpens;
+use crate::log::found_files::FoundFiles;
 use crate::partition::segment_checkpoint::SegmentCheckpoint;
 use crate::shard::call::{AwaitRecovery, RecoveryResult, ReplyTo};
 use crate::shard::event::Effect;
@@ -19,6 +20,8 @@ pub struct Recovery {
     pub(super) redo: RedoByPartition,
     /// Segment checkpoints of partitions that are not open yet.
     pub(super) segment_checkpoints: BTreeMap<TopicPartition, Arc<SegmentCheckpoint>>,
+    /// Until the first metadata have been applied.
+    pub(super) found_files: BTreeMap<TopicPartition, Box<FoundFiles>>,
     /// The broker epoch of the previous run, until the metadata of the cluster have another one.
     old_registration: Option<i64>,
     /// Whether the shard has learned which partitions it has.
@@ -32,11 +35,13 @@ impl Recovery {
     pub(in crate::shard) fn new(
         redo: RedoByPartition,
         segment_checkpoints: BTreeMap<TopicPartition, Arc<SegmentCheckpoint>>,
+        found_files: BTreeMap<TopicPartition, Box<FoundFiles>>,
         old_registration: Option<i64>,
     ) -> Self {
         Self {
             redo,
             segment_checkpoints,
+            found_files,
             old_registration,
             has_metadata: false,
             opens: RunningOpens::default(),

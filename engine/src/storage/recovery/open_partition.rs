@@ -95,7 +95,7 @@ pub(crate) async fn open(
 async fn open_dir(
     storage: &Storage,
     dir: &PartitionDir,
-    open: Open,
+    mut open: Open,
     flushes: &Flushes,
 ) -> Result<RecoveredLog, StorageError> {
     dir.recycling.forget().await;
@@ -103,8 +103,14 @@ async fn open_dir(
     if let Some(copy) = &open.copy {
         adopt_copy(storage, dir, &copy.path).await?;
     }
-    let stored = identify_or_create_dir(storage, dir, &open, flushes).await?;
-    let listing = list_files(storage, dir).await?;
+    let found = open.found.take().filter(|it| open.copy.is_none() && *it.dir == *dir.path);
+    let (stored, listing) = match found {
+        Some(found) => (Some(found.metadata), classify(&mut found.names.split('/'))),
+        None => (
+            identify_or_create_dir(storage, dir, &open, flushes).await?,
+            list_files(storage, dir).await?,
+        ),
+    };
     let is_new = stored.is_none();
     let metadata = match stored {
         Some(metadata) => metadata,
@@ -394,17 +400,21 @@ async fn complete_interrupted_swaps(
 async fn list_files(storage: &Storage, dir: &PartitionDir) -> Result<DirListing, StorageError> {
     let entries = storage.env().list_dir(&dir.path).await;
     let entries = entries.map_err(|error| storage_error("list", &dir.path, error))?;
+    Ok(classify(&mut entries.iter().map(|entry| entry.name.as_str())))
+}
+
+fn classify(names: &mut dyn Iterator<Item = &str>) -> DirListing {
     let mut listing = DirListing::default();
-    for name in entries.into_iter().map(|entry| entry.name) {
-        let Some(file) = LogFileName::parse(&name) else {
+    for name in names {
+        let Some(file) = LogFileName::parse(name) else {
             listing.has_mark_key |= name == MARK_KEY;
-            listing.placeholders.extend(parse_placeholder_file(&name));
-            if let Some(marker) = FirstSegment::parse(&name) {
+            listing.placeholders.extend(parse_placeholder_file(name));
+            if let Some(marker) = FirstSegment::parse(name) {
                 listing.first_segments.push(marker);
-            } else if let Some(largest) = LargestTimestamp::parse(&name) {
+            } else if let Some(largest) = LargestTimestamp::parse(name) {
                 listing.largest_timestamps.insert(largest);
             } else if name.ends_with(".tmp") {
-                listing.stale_files.push(name);
+                listing.stale_files.push(name.to_owned());
             }
             continue;
         };
@@ -418,11 +428,11 @@ async fn list_files(storage: &Storage, dir: &PartitionDir) -> Result<DirListing,
             (FileState::Live, _) => listing.index_files.push(file),
             (state @ (FileState::Deleted | FileState::Cleaned | FileState::Swap), _) => {
                 listing.has_swap_files |= state == FileState::Swap;
-                listing.stale_files.push(name);
+                listing.stale_files.push(name.to_owned());
             }
         }
     }
-    Ok(listing)
+    listing
 }
 
 /// Whether all relevant names in a directory are certainly durable. A segment gets a checkpoint only after some of it was

@@ -86,6 +86,10 @@ fn check_groups(visible: &Visible, report: &mut Report) {
         let message = "the lag of some groups is unknown, because a coordinator or a leader has not reported it";
         report.add(Severity::NotChecked, GROUPS, message);
     }
+    if visible.snapshot.lacks_offsets {
+        let message = "the lag of some groups is left out: raise millrace.list.memory.bytes";
+        report.add(Severity::NotChecked, GROUPS, message);
+    }
 }
 
 fn check_transactions(

@@ -173,7 +173,8 @@ fn limit_offsets(now: &mut Snapshot, mut room: usize) -> BTreeSet<String> {
             }
         }
     }
-    if !left_out.is_empty() {
+    now.lacks_offsets = !left_out.is_empty();
+    if now.lacks_offsets {
         now.notices.push(format!(
             "The offsets and the lag of {} groups are left out. Delete unused groups, or raise millrace.list.memory.bytes.",
             left_out.len()

@@ -26,6 +26,8 @@ pub(crate) struct Snapshot {
     pub(crate) topics: Vec<Topic>,
     /// Ordered by name.
     pub(crate) groups: Vec<Group>,
+    /// Whether the offsets of some groups did not fit into the memory.
+    pub(crate) lacks_offsets: bool,
 }
 
 pub(crate) struct Broker {

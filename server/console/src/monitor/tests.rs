@@ -281,5 +281,6 @@ fn offsets_beyond_the_memory_are_left_out_with_a_notice() {
         let now = step(&brokers, &mut Sampler::new(&monitor), |_| ());
         assert_eq!(now.group("classic").unwrap().topics.len(), offsets_max);
         assert_eq!(now.notices.iter().any(|it| it.contains("left out")), offsets_max == 0);
+        assert_eq!(now.lacks_offsets, offsets_max == 0);
     }
 }

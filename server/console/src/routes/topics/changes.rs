@@ -144,6 +144,9 @@ fn loss_by_deletion(call: &Call<'_>, name: &str) -> Result<String, ApiError> {
         1 => loss += " 1 group will lose its offsets in it.",
         groups => loss += &format!(" {groups} groups will lose their offsets in it."),
     }
+    if visible.snapshot.lacks_offsets {
+        loss += " Groups whose offsets the console leaves out may lose them, too.";
+    }
     if topic.traffic.records_in > Some(0.0) {
         loss += " Clients are still writing to it.";
     }

@@ -79,6 +79,9 @@ pub const MEMORY_ADVANCE_BYTES_MAX: usize = 256 * 1024;
 /// Part of `millrace.memory.bytes` for records in fetch responses that have not been sent yet.
 pub const RESPONSE_MEMORY_DIVISOR: u64 = 8;
 
+/// A client is taken to have read a response this long after it was sent, if it has acknowledged the bytes. Milliseconds.
+pub const SETTLED_MS: u64 = 1_000;
+
 /// The part of the default of `max.connections` by which brokers and admin tools may exceed it.
 pub const CONNECTION_RESERVE_DIVISOR: u32 = 16;
 

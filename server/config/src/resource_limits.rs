@@ -61,7 +61,7 @@ fn read(path: &Path) -> Option<String> {
 
 /// What the kernel charges to this process. Bytes.
 #[doc(hidden)]
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy)]
 pub struct ChargedMemory {
     pub resident: u64,
     /// The part of it that is mapped from files.

@@ -65,7 +65,8 @@ pub(super) async fn handle(
             states.push(quarantined(broker).await);
         }
         if is_asked(MEMORY_USE) {
-            states.push(state(MEMORY_USE, super::memory_use::describe(broker).await));
+            let uses = super::memory_use::describe(broker).await;
+            states.extend(uses.map(|uses| state(MEMORY_USE, uses)));
         }
         if is_asked(CONDITIONS) {
             states.push(state(CONDITIONS, conditions::describe(broker).await));

@@ -31,7 +31,6 @@ use millrace_metadata::topics::TopicImage;
 use self::lists::FetchLists;
 pub(super) use self::lists::SpareLists;
 pub(super) use self::subscription::FollowerSubscription;
-use self::wide::WideFetch;
 use super::activity::{Role, Tally};
 use super::authorization::{Operation, Resource};
 use super::quotas::RequestTimer;
@@ -89,27 +88,7 @@ pub(super) fn start(
     }
     if let Some(bytes) = wide::list_bytes(&lists.request) {
         return Ok(timer.measure(Box::pin(async move {
-            let mut wide = WideFetch::new(&ctx.list_memory.fetches, bytes);
-            if wide.try_reserve() {
-                drop(large_frame);
-            } else {
-                // The decoded request is three times as large as its frame.
-                if large_frame.is_some() {
-                    *lists = FetchLists::default();
-                }
-                wide.reserve().await;
-                if let Some(Err(error)) =
-                    large_frame.map(|it| decode_body_into(&meta.header, it, &mut lists.request))
-                {
-                    return Outcome::Close(error);
-                }
-            }
-            wide.limit_wait(&mut lists.request);
-            let outcome = serve_consumer(&ctx, &meta, lists, received).await;
-            let has_records =
-                matches!(&outcome, Outcome::Fetched(.., memory) if memory.bytes() > 0);
-            wide.finish(ctx.client.env(), has_records).await;
-            outcome
+            wide::serve(&ctx, &meta, (lists, bytes), large_frame, received).await
         })));
     }
     Ok(timer.measure(Box::pin(async move { serve_consumer(&ctx, &meta, lists, received).await })))

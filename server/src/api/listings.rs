@@ -7,6 +7,7 @@ use millrace_formats::codec::Reader;
 use super::tables::start_on_broker;
 use super::{Broker, Outcome, RequestContext, RequestError, ResponseFuture};
 use crate::limits::DIRECT_RECEIVE_BYTES;
+use crate::memory_budget::Reservation;
 use crate::protocol::ApiKey;
 
 /// Whether the size of the response follows the state of the broker, and the request can be handled twice.
@@ -53,7 +54,14 @@ pub(super) fn start(
             }
             outcome => return outcome,
         };
+        // The decoded request is gone, too, and others may need its memory meanwhile.
+        let mut names = context.peer.names.take();
+        let names_bytes = names.as_ref().map_or(0, Reservation::bytes);
+        names.iter_mut().for_each(Reservation::clear);
         memory.reserve(bytes).await;
+        if let Some(names) = &mut names {
+            names.reserve(names_bytes).await;
+        }
         match start_on_broker(broker, context, reader) {
             Ok(second) => second.await.holding(memory),
             Err(error) => Outcome::Close(error),

@@ -95,7 +95,7 @@ pub(crate) fn by_use(
 }
 
 /// A line `use=bytes` for each use, which DescribeConfigs calls `millrace.memory.use`.
-pub(super) async fn describe(broker: &Rc<Broker>) -> String {
+pub(super) async fn describe(broker: &Rc<Broker>) -> Option<String> {
     let measure = |it: Rc<Broker>| async move {
         ShardMemory::of(&it, &*it.client.call(it.client.shard(), GetStats).await)
     };
@@ -103,7 +103,7 @@ pub(super) async fn describe(broker: &Rc<Broker>) -> String {
     for shard in 0..broker.client.shards() {
         shards.push(on_shard(broker, shard, measure).await);
     }
-    let charged = broker.client.env().run_blocking(ChargedMemory::current).await;
-    let uses = by_use(&broker.config, &shards, charged.unwrap_or_default());
-    Vec::from_iter(uses.iter().map(|(name, bytes)| format!("{name}={bytes}"))).join("\n")
+    let charged = broker.client.env().run_blocking(ChargedMemory::current).await.ok()?;
+    let uses = by_use(&broker.config, &shards, charged);
+    Some(Vec::from_iter(uses.iter().map(|(name, bytes)| format!("{name}={bytes}"))).join("\n"))
 }

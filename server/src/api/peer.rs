@@ -19,6 +19,7 @@ use super::sasl::{SaslLogin, SaslSession};
 use super::share::waiting::Places;
 use super::stage::Stage;
 use crate::fetch_sessions::LastSession;
+use crate::memory_budget::Reservation;
 
 /// The identity of a client, established by authentication. Its type is always `User`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,6 +51,8 @@ pub struct Peer {
     pub is_reading: Cell<bool>,
     /// Whether the connection exceeds the default of `max.connections`, and is not known to be that of a broker.
     pub is_on_reserve: Cell<bool>,
+    /// The memory for the decoded names of the request in progress, which is then the only one.
+    pub names: RefCell<Option<Reservation>>,
     /// Its Produce requests that wait for the coordinator of a transaction.
     pub waiting_produces: WaitingProduces,
     /// Whether a broker has sent the request of this client to the controller.
@@ -145,6 +148,7 @@ impl Peer {
             listener,
             is_reading: Cell::new(false),
             is_on_reserve: Cell::new(false),
+            names: RefCell::default(),
             is_of_console: false,
             waiting_produces: WaitingProduces::default(),
             principal: principal.map_or_else(OnceCell::new, OnceCell::from),

@@ -17,13 +17,13 @@ use millrace_io::event::{Event, race_woken};
 use millrace_io::network::StreamSocket;
 
 use super::disconnect::CloseReason;
-use super::frame_memory::{FrameMemory, FrameNeed, holding};
+use super::frame_memory::{FrameMemory, FrameNeed};
 use super::session::{NextStep, Session};
 use super::slow_sender::SenderWatch;
 use super::socket_memory::BufferGrants;
 use crate::api::{self, Broker, Peer, Service, activity};
 use crate::limits::{
-    ACK_POLL_INTERVAL_MS, DIRECT_RECEIVE_BYTES, RESERVE_CONNECTION_MS, SEND_BYTES,
+    ACK_POLL_INTERVAL_MS, DIRECT_RECEIVE_BYTES, RESERVE_CONNECTION_MS, SEND_BYTES, SETTLED_MS,
     SILENT_RESERVE_CONNECTION_MS, STALL_CHECK_INTERVAL_MS, STALL_PROGRESS_BYTES_MIN,
     STALL_TIMEOUT_MS,
 };
@@ -47,6 +47,7 @@ pub struct Connection<S> {
     pub(super) progress: Event,
     /// When bytes were last received or sent.
     last_progress: Cell<Nanos>,
+    last_response: Cell<Option<Nanos>>,
     queue_clock: QueueClock,
     /// Such a request is the only one in progress.
     other_request: Cell<Option<OtherRequest>>,
@@ -90,6 +91,7 @@ impl<S: StreamSocket> Connection<S> {
             sender: SenderWatch::default(),
             progress: Event::default(),
             last_progress: Cell::new(now),
+            last_response: Cell::new(None),
             queue_clock: QueueClock::default(),
             other_request: Cell::new(None),
             is_sending: Cell::new(false),
@@ -110,6 +112,7 @@ impl<S: StreamSocket> Connection<S> {
         let watch_stalled = pin!(self.watch_stalled());
         let watch_sender = pin!(self.sender.run(self.node.client.env(), &self.stream));
         let reason = race_woken([receive, send, watch_idleness, watch_stalled, watch_sender]).await;
+        self.peer.names.take();
         self.node.close_sessions(&self.peer);
         if reason.is_error() && !self.peer.is_authenticated() {
             self.node.metrics.count_authentication(AuthenticationResult::Failed);
@@ -148,6 +151,16 @@ impl<S: StreamSocket> Connection<S> {
                 Err(reason) => return reason,
             }
         }
+    }
+
+    /// Whether the client knows the outcome of all requests that have started.
+    pub(super) fn is_settled(&self) -> bool {
+        let session = self.session.borrow();
+        session.is_idle()
+            && !session.has_omitted_responses()
+            && !self.is_sending.get()
+            && self.last_response.get().is_none_or(|sent| self.now().ms_since(sent) >= SETTLED_MS)
+            && self.stream.is_all_acknowledged().unwrap_or(true)
     }
 
     /// Waits until the responses to all started requests have been sent.
@@ -203,10 +216,11 @@ impl<S: StreamSocket> Connection<S> {
                     Some(broker) => self.await_acknowledged(&broker.response_memory).await?,
                     None => {}
                 }
-                let names = match is_pipelined || is_exempt {
-                    true => None,
-                    false => Box::pin(self.reserve_names(frame.len(), api_key)).await,
-                };
+                if !is_pipelined && !is_exempt {
+                    self.peer
+                        .names
+                        .replace(Box::pin(self.reserve_names(frame.len(), api_key)).await);
+                }
                 let queued_since = self.queue_clock.queued_since();
                 if !is_pipelined
                     && let Some(key) = api_key
@@ -220,7 +234,7 @@ impl<S: StreamSocket> Connection<S> {
                     }));
                 }
                 let response = api::dispatch(&self.node, &self.peer, frame, queued_since)?;
-                let response = frame_memory.lend(holding(names, response));
+                let response = frame_memory.lend(response);
                 self.session.borrow_mut().push(response, bytes, is_pipelined);
             }
             NextStep::Wait => {
@@ -352,6 +366,7 @@ impl<S: StreamSocket> Connection<S> {
             let responses =
                 poll_fn(|cx| self.session.borrow_mut().poll_responses(cx, SEND_BYTES)).await;
             self.request_memory.borrow_mut().release(responses.request_bytes);
+            self.peer.names.take();
             self.is_sending.set(true);
             self.progress.raise();
             if !responses.parts.is_empty() {
@@ -378,6 +393,7 @@ impl<S: StreamSocket> Connection<S> {
                 self.in_flight.take();
                 sends = Sends { previous: sends.current, current: now..self.now() };
                 self.last_progress.set(sends.current.end);
+                self.last_response.set(Some(sends.current.end));
                 self.node.metrics.count_sent(responses.bytes);
                 self.record_sent(&responses.completed, other, &sends);
             }

@@ -18,7 +18,7 @@ use millrace_io::network::StreamSocket;
 use super::connection::Connection;
 use super::disconnect::CloseReason;
 use crate::api::ResponseFuture;
-use crate::limits::{ACK_POLL_INTERVAL_MS, MEMORY_WAIT_MS};
+use crate::limits::{ACK_POLL_INTERVAL_MS, MEMORY_WAIT_MS, SETTLED_MS};
 use crate::memory_budget::{MemoryBudget, Reservation};
 use crate::protocol::ApiKey;
 
@@ -89,18 +89,12 @@ impl FrameMemory {
     pub(super) fn lend(&mut self, response: ResponseFuture) -> ResponseFuture {
         let other = self.other.take();
         self.release();
-        holding(other, response)
+        let Some(other) = other else { return response };
+        Box::pin(async move {
+            let _memory = other;
+            response.await
+        })
     }
-}
-
-/// Makes a request hold memory until it has completed.
-#[inline]
-pub(super) fn holding(memory: Option<Reservation>, response: ResponseFuture) -> ResponseFuture {
-    let Some(memory) = memory else { return response };
-    Box::pin(async move {
-        let _memory = memory;
-        response.await
-    })
 }
 
 /// Waits for memory from a budget, or forever if the frame may not use it.
@@ -185,12 +179,11 @@ impl<S: StreamSocket> Connection<S> {
         };
         let reserved = async { Ok(race(usual, race(oversize, alternatives)).await) };
         let timeout = async {
-            let is_urgent = self.node.may_use_reserve(&self.peer, api_key);
-            let _place = if is_urgent { None } else { self.buffers.begin_wait()? };
             self.await_standstill(if is_oversize { &budgets.oversize } else { &main }).await;
-            Err(CloseReason::MemoryTimeout)
+            CloseReason::MemoryTimeout
         };
-        memory.other = race(reserved, timeout).await?;
+        let failure = async { Err(race(timeout, self.keep_place(api_key)).await) };
+        memory.other = race(reserved, failure).await?;
         Ok(())
     }
 
@@ -215,6 +208,19 @@ impl<S: StreamSocket> Connection<S> {
         };
         let Some(slot) = main.own_slot(frame_bytes) else { return arrived.await };
         race(arrived, reserve_if(frame_bytes <= USUAL_FRAME_BYTES_MAX, slot, frame_bytes)).await
+    }
+
+    /// Holds a place among the waiting connections. Returns if there is none, once a disconnect is harmless: a client sends again what it
+    /// has no response for, so it must have had time to read all of them.
+    async fn keep_place(&self, api_key: Option<[u8; 2]>) -> CloseReason {
+        while !self.node.may_use_reserve(&self.peer, api_key) {
+            match self.buffers.begin_wait() {
+                Ok(_place) => pending().await,
+                Err(reason) if self.is_settled() => return reason,
+                Err(_) => self.node.client.env().sleep_until(self.now().plus_ms(SETTLED_MS)).await,
+            }
+        }
+        pending().await
     }
 
     /// Returns when the queue of a budget has stopped moving.

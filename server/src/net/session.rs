@@ -106,6 +106,8 @@ pub struct Session {
     in_flight_bytes: usize,
     /// The last request in progress is not pipelined, so no other one can start.
     is_exclusive: bool,
+    /// Whether the client has produced with `acks=0`.
+    has_omitted_responses: bool,
     /// Wakes the sender when a request has been started.
     sender_waker: Option<Waker>,
 }
@@ -130,6 +132,7 @@ impl Session {
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
             is_exclusive: false,
+            has_omitted_responses: false,
             sender_waker: None,
         }
     }
@@ -163,6 +166,12 @@ impl Session {
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.in_flight.is_empty()
+    }
+
+    /// Whether the client has sent requests without a response, which it would never send again.
+    #[must_use]
+    pub(super) const fn has_omitted_responses(&self) -> bool {
+        self.has_omitted_responses
     }
 
     /// Returns what to do next.
@@ -347,7 +356,7 @@ impl Session {
                     responses.push(frame);
                     responses.memory = Some(memory).filter(|memory| memory.bytes() > 0);
                 }
-                Outcome::NoResponse => {}
+                Outcome::NoResponse => self.has_omitted_responses = true,
                 Outcome::Close(error) => responses.fatal_error = Some(error),
             }
             let has_room = responses.bytes < bytes_max && responses.fatal_error.is_none();

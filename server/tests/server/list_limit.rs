@@ -36,14 +36,18 @@ fn list_bytes(client: &mut Client) -> usize {
 
 #[test]
 fn idle_wide_fetches_delay_no_other_one() {
-    let broker = Broker::start("list-limit-fetches", &[LIMIT]);
-    let [mut first, mut second] = [(); 2].map(|()| broker.connect());
-    assert_eq!(first.call(&create_topic("a", 400, 1), 7).topics[0].error_code, 0);
+    const QUARTER: usize = 64 * 1024;
+    let broker = Broker::start("list-limit-fetches", &[LIMIT, "millrace.shards=1"]);
+    let mut clients = [(); 3].map(|()| broker.connect());
+    let [waiting @ .., last] = &mut clients;
+    assert_eq!(last.call(&create_topic("a", 400, 1), 7).topics[0].error_code, 0);
     let wide = fetch("a", 1 << 20, (0..400).map(|partition| (partition, 0)));
     let idle = FetchRequest { max_wait_ms: i32::MAX, min_bytes: 1, ..wide };
-    first.send(&idle, 12);
-    wait_until(|| list_bytes(&mut second) > 0);
-    assert_eq!(second.call(&idle, 12).responses[0].partitions.len(), 400, "it has no room to wait");
+    for client in waiting {
+        client.send(&idle, 12);
+    }
+    wait_until(|| list_bytes(last) == 2 * QUARTER);
+    assert_eq!(last.call(&idle, 12).responses[0].partitions.len(), 400, "it has no room to wait");
 }
 
 #[test]

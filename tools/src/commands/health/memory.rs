@@ -25,7 +25,7 @@ pub(super) fn run(admin: &mut Admin, out: &mut Output<'_>) -> Result<ExitCode, C
             Ok(Some(lines)) => lines,
             Ok(None) => {
                 out.error(format!(
-                    "broker {id} does not report its memory: it is not millrace 0.6 or newer"
+                    "broker {id} does not report its memory: it is not millrace 0.6 or newer, or cannot start a thread"
                 ))?;
                 continue;
             }

@@ -24,6 +24,7 @@ mod migration;
 mod missing_logs;
 mod old_wal;
 mod partition_dirs;
+mod queues;
 mod recovery;
 mod refusals;
 pub mod refused_node;
@@ -39,15 +40,15 @@ mod wal_dirs;
 
 pub use error::{BootError, UnknownFormat};
 pub use files::{BROKER_EPOCH, RESTORED};
+pub use queues::{ShardQueues, connect_shards, shard_buffer_bytes};
 pub use settings::{EngineSettings, METADATA_DIR};
 pub use shutdown::{clean_shutdown_files, replace_file};
-pub use start::{
-    ClusterMemberFactory, EngineHandle, ShardQueues, ShardServer, connect_shards, run_shard,
-    shard_buffer_bytes, start,
-};
+pub use start::{ClusterMemberFactory, EngineHandle, ShardServer, run_shard, start};
 
+pub use crate::balancer::ActiveShards;
 pub use crate::driver::ShardShutdown;
 pub use crate::rpc::BrokerIdentity;
 pub use crate::shard::scrub::ScrubSettings;
+pub use crate::shard_loads::ShardLoads;
 pub use crate::signals::{BrokerSignals, SharedRate};
 pub use crate::storage::DescriptorBudget;

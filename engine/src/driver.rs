@@ -1,5 +1,9 @@
 //! Runs a shard's event loop and executes its effects.
 
+mod departure;
+mod handover;
+mod router;
+
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::rc::Rc;
@@ -17,6 +21,7 @@ use millrace_io::shard_queue::ShardQueueReceiver;
 use millrace_io::shortage::remedy_for;
 use millrace_metadata::controller::call::ReportOfflineLogDirs;
 
+use self::handover::Handover;
 use crate::background_turns::BackgroundTurn;
 use crate::disk_health::DiskMonitor;
 use crate::log_dir_move;
@@ -24,7 +29,7 @@ use crate::partition::append::Clock;
 use crate::prefault::Prefaulter;
 use crate::replica_repair::ReplicaRepair;
 use crate::rpc::{Message, ShardClient};
-use crate::shard::call::{ApplyMetadata, Reply};
+use crate::shard::call::{ApplyMetadata, Call, Caller, Reply};
 use crate::shard::event::{Commit, Effect, Event, Job};
 use crate::shard::housekeeping::NamedOffset;
 use crate::shard::{BackgroundWork, Shard};
@@ -75,6 +80,7 @@ pub struct Driver {
     effects: Vec<Effect>,
     commits: Rc<NextCommit>,
     tail_memory: Allowance,
+    handover: Handover,
     /// The task that repairs corrupt segments has a clone while it runs.
     repairs: Rc<()>,
     /// Whether the files of the partitions are complete. From then on, only the commits of other shards are served.
@@ -124,6 +130,7 @@ impl Driver {
             effects: Vec::new(),
             commits: Rc::default(),
             tail_memory,
+            handover: Handover::default(),
             repairs: Rc::default(),
             is_sealed: false,
         }
@@ -269,13 +276,19 @@ impl Driver {
         let activity = &self.client.signals().activity;
         activity.set_writing_wal(self.client.shard(), self.shard.is_writing_wal());
         self.storage.set_reads_give_way(!self.shard.commits_only_share_state());
+        self.publish();
+        self.execute_effects();
+        let has_more = self.continue_handover(end);
+        let is_full = self.client.flush_queues();
+        taken >= ITERATION_CALLS_MAX.get() || is_full || has_more
+    }
+
+    #[inline]
+    fn publish(&mut self) {
         if self.shard.has_log_changes() {
             self.publisher
                 .publish(&mut self.shard, &mut |to, notice| self.client.send_notice(to, notice));
         }
-        self.execute_effects();
-        let is_full = self.client.flush_queues();
-        taken >= ITERATION_CALLS_MAX.get() || is_full
     }
 
     /// Processes messages of other shards, and returns their number.
@@ -284,8 +297,11 @@ impl Driver {
         for receiver in &receivers {
             for message in receiver.drain(ITERATION_CALLS_MAX.get()) {
                 taken += 1;
-                if let Some(event) = self.client.receive(message) {
-                    self.deliver(now, event);
+                let is_forwarded = matches!(message, Message::Forwarded(..));
+                match self.client.receive(message) {
+                    Some(Event::Call(caller, call)) => self.route(now, caller, call, is_forwarded),
+                    Some(event) => self.deliver(now, event),
+                    None => {}
                 }
             }
         }
@@ -311,9 +327,23 @@ impl Driver {
     }
 
     fn deliver(&mut self, now: Clock, event: Event) {
-        if !(self.is_sealed && matches!(event, Event::Call(..) | Event::Tick)) {
-            self.shard.on_event(now, event, &mut self.effects);
+        match event {
+            Event::Call(caller, call) => self.route(now, caller, call, false),
+            Event::Tick if self.is_sealed => {}
+            Event::Sent { id, result } => self.on_markers_sent(now, id, result),
+            event => self.shard.on_event(now, event, &mut self.effects),
         }
+    }
+
+    /// Processes a call whose partitions are on this shard, or nowhere in its log directory.
+    #[inline]
+    fn call_shard(&mut self, now: Clock, caller: Caller, call: Call) {
+        match call {
+            Call::Handover(call) => return self.on_handover_call(now, caller, *call),
+            Call::Append(ref append) => self.env.spend_on_batches(append.items.len()),
+            _ => {}
+        }
+        self.shard.on_event(now, Event::Call(caller, call), &mut self.effects);
     }
 
     /// On the controller's shard: removes log directories that have failed from the broker's registration.
@@ -396,6 +426,8 @@ impl Driver {
                 stats.resource_waits = self.env.shortages().waits();
                 (stats.wake_ups, stats.system_calls) = self.env.sleeps_and_system_calls();
                 stats.cross_shard_messages = self.client.stats().cross_shard_messages;
+                stats.moves =
+                    self.client.signals().loads.stats(self.client.shard(), self.env.now());
                 stats.wal_bytes = self.storage.wal_bytes();
                 stats.segment_bytes = self.storage.segment_bytes();
                 stats.recycled_segments = self.storage.recycled_segments();
@@ -453,7 +485,17 @@ impl Driver {
     async fn stop(&mut self) {
         // Running calls can cause more writes: deleting a topic writes tombstones for its group offsets.
         const ROUNDS_MAX: usize = 8;
+        while self.client.signals().loads.expects_partitions(self.client.shard()) {
+            match self.run_iteration() {
+                true => future::yield_now().await,
+                false => {
+                    future::or(self.env.notified(), self.env.sleep_until(self.env.now().plus_ms(1)))
+                        .await
+                }
+            }
+        }
         self.shard.close();
+        self.end_handover(self.now());
         self.storage.prepare_stop();
         self.drain().await;
         for _ in 0..ROUNDS_MAX {

@@ -5,6 +5,7 @@
 //! change in any release.
 
 mod background_turns;
+mod balancer;
 #[cfg_attr(doc, doc(hidden))]
 pub mod boot;
 #[cfg_attr(doc, doc(hidden))]
@@ -28,6 +29,7 @@ mod replica_repair;
 pub mod rpc;
 #[cfg_attr(doc, doc(hidden))]
 pub mod shard;
+mod shard_loads;
 mod signals;
 #[cfg_attr(doc, doc(hidden))]
 pub mod storage;

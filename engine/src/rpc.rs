@@ -4,6 +4,7 @@
 //! a cross-shard queue; the reply comes back as a future.
 
 mod outbox;
+mod owners;
 mod record_source;
 mod reply_slots;
 mod server_queue;
@@ -32,6 +33,7 @@ use millrace_metadata::controller::ControllerCall;
 use millrace_metadata::mirrors::Mirror;
 use millrace_metadata::placement::LogDirs;
 use outbox::Outbox;
+pub use owners::AttachedState;
 pub use record_source::RecordSource;
 use reply_slots::ReplySlots;
 use server_queue::ServerQueue;
@@ -49,9 +51,6 @@ use crate::subscriptions::{Notice, SubscriberId, Subscriptions};
 /// The shard that hosts the controller.
 pub const CONTROLLER_SHARD: ShardId = 0;
 
-/// Each shard remembers the owners of this many partitions.
-const CACHED_OWNERS_MAX: usize = 2_048;
-
 /// A message in a cross-shard queue.
 #[derive(Debug)]
 pub enum Message {
@@ -66,6 +65,8 @@ pub enum Message {
         /// The call.
         call: Call,
     },
+    /// A call that has reached the previous shard of its partitions.
+    Forwarded(Caller, Call),
     /// A reply to a call of the receiving shard.
     Reply {
         /// The number that the receiving shard gave to the call.
@@ -144,6 +145,8 @@ struct Inner {
     signals: BrokerSignals,
     may_serve: Cell<bool>,
     record_source: OnceCell<Rc<dyn RecordSource>>,
+    attached_state: OnceCell<Rc<dyn AttachedState>>,
+    used_shards: Cell<u128>,
     wake_up: ShardWakeUp,
     /// Markers of this shard's coordinators that the server has not taken yet.
     markers: ServerQueue<(SendId, Markers)>,
@@ -185,6 +188,8 @@ impl ShardClient {
             log_dirs: RefCell::default(),
             stats: Cell::default(),
             record_source: OnceCell::new(),
+            attached_state: OnceCell::new(),
+            used_shards: Cell::new(0),
             may_serve: Cell::new(false),
             markers: ServerQueue::new(),
             server_calls: ServerQueue::new(),
@@ -209,30 +214,6 @@ impl ShardClient {
     #[must_use]
     pub fn shards(&self) -> ShardId {
         self.0.shards
-    }
-
-    /// The shard that owns a partition.
-    #[must_use]
-    #[inline]
-    pub fn owner(&self, partition: TopicPartition) -> ShardId {
-        if self.0.shards == 1 {
-            return 0;
-        }
-        let known = self.0.owners.borrow().get(&partition).copied();
-        known.unwrap_or_else(|| self.find_owner(partition))
-    }
-
-    #[cold]
-    fn find_owner(&self, partition: TopicPartition) -> ShardId {
-        let image = self.0.image.borrow();
-        let Some(owner) = image.owners.placed(partition) else {
-            return image.owners.shard_of(partition);
-        };
-        let mut owners = self.0.owners.borrow_mut();
-        if owners.len() < CACHED_OWNERS_MAX {
-            owners.insert(partition, owner);
-        }
-        owner
     }
 
     /// The log directories.
@@ -343,10 +324,8 @@ impl ShardClient {
         call: C,
         countdown: Option<&Countdown>,
     ) -> PendingReply<C> {
-        let call = call.into_call();
-        let index = self.0.replies.reserve();
-        let token = Token(index as u64);
-        let caller = Caller { shard: self.0.shard, token };
+        let (call, (caller, reply)) = (call.into_call(), self.expect_reply());
+        self.note_use(shard);
         if shard == self.0.shard {
             self.count(|stats| stats.local_calls += 1);
             self.push(Event::Call(caller, call));
@@ -357,7 +336,14 @@ impl ShardClient {
             // The driver flushes the queues in its next iteration.
             self.0.env.notify();
         }
-        PendingReply { client: self.clone(), index, is_done: false, call: PhantomData }
+        reply
+    }
+
+    #[inline]
+    pub(crate) fn expect_reply<C>(&self) -> (Caller, PendingReply<C>) {
+        let index = self.0.replies.reserve();
+        let caller = Caller { shard: self.0.shard, token: Token(index as u64) };
+        (caller, PendingReply { client: self.clone(), index, is_done: false, call: PhantomData })
     }
 
     /// Calls the controller. When the reply comes, every shard has the new metadata.
@@ -523,6 +509,7 @@ impl ShardClient {
                 self.0.subscriptions.receive(notice);
                 None
             }
+            Message::Forwarded(caller, call) => Some(Event::Call(caller, call)),
             Message::StartTask(_) | Message::Start(_) => None,
             Message::Serve => {
                 self.0.may_serve.set(true);

@@ -18,6 +18,7 @@ use crate::decompression_budget::DecompressionBudget;
 use crate::disk_health::DiskHealth;
 use crate::quota_usage::QuotaUsage;
 use crate::shard::follower_fetches::FollowerFetches;
+use crate::shard_loads::ShardLoads;
 use crate::wakers::Wakers;
 
 /// The signals of one broker. Clones share them.
@@ -35,6 +36,8 @@ pub struct BrokerSignals {
     pub readiness: Readiness,
     /// What the shards that share a write-ahead log know about each other.
     pub activity: Activity,
+    /// How busy the shards are.
+    pub loads: ShardLoads,
     pub(crate) cleanings: BackgroundTurns,
     pub(crate) scrubs: BackgroundTurns,
     pub(crate) decompression: DecompressionBudget,
@@ -76,6 +79,7 @@ impl BrokerSignals {
                 shards: (0..shards).map(|_| ShardActivity::default()).collect(),
                 wakers: wakers.clone(),
             },
+            loads: ShardLoads::new(shards),
             cleanings: BackgroundTurns::new(shards, wakers.clone()),
             scrubs: BackgroundTurns::new(shards, wakers.clone()),
             decompression: DecompressionBudget::default(),

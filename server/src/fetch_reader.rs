@@ -13,7 +13,7 @@ use std::cell::Cell;
 
 use millrace_base::limits::READ_BYTES_MAX;
 use millrace_engine::rpc::ShardClient;
-use millrace_engine::shard::call::{Isolation, ReadError, ReadItem, ReadPart, Reader};
+use millrace_engine::shard::call::{self, Isolation, ReadError, ReadItem, ReadPart, Reader};
 use millrace_engine::subscriptions::{AwaitedLog, DelayedFetch};
 use millrace_formats::types::{Nanos, ShardId};
 use millrace_io::event::race;
@@ -265,18 +265,8 @@ fn enforce_limits<'a>(
     results: &mut ReadResults,
     bytes_max: usize,
 ) {
-    let parts = items.zip(results).filter_map(|(item, (_, result))| {
-        let part = result.as_mut().ok().filter(|part| part.bytes > 0)?;
-        Some((item, part))
-    });
-    let mut left = bytes_max;
-    for (position, (item, part)) in parts.enumerate() {
-        let limit = left.min(item.bytes_max);
-        if position > 0 && part.bytes > limit {
-            part.truncate(limit, item.offset);
-        }
-        left = left.saturating_sub(part.bytes);
-    }
+    let parts = items.zip(results).filter_map(|(item, (_, it))| Some((item, it.as_mut().ok()?)));
+    call::enforce_limits(parts, bytes_max);
 }
 
 #[cfg(test)]

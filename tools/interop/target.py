@@ -12,8 +12,9 @@ import provision
 from check import Failed
 
 # Settings for short runs. The quick start checks use the defaults instead. Two shards, on any machine, cause cross-shard
-# calls.
-TEST_SETTINGS = {"group.initial.rebalance.delay.ms": "0", "offsets.topic.num.partitions": "4", "millrace.shards": "2"}
+# calls, and partitions keep moving between them.
+TEST_SETTINGS = {"group.initial.rebalance.delay.ms": "0", "offsets.topic.num.partitions": "4", "millrace.shards": "2",
+                 "millrace.shards.shuffle.ms": "300"}
 
 # Runs a broker in a session of its own, where Ctrl-C does not reach it, and kills it when the process that started it ends. The
 # kernel divides the processors among sessions first (`sched_autogroup_enabled`), so other programs cannot starve its log cleaner.

@@ -120,6 +120,12 @@ define_faults! {
     UnorderedSharedWal = "unordered-shared-wal",
     /// A shard lets the shared write-ahead log reuse files with records whose result it has not received yet.
     ReleaseSharedWalEarly = "release-shared-wal-early",
+    /// A partition moves to another shard with records that only the write-ahead log has on disk.
+    MoveBeforeFlush = "move-before-flush",
+    /// The new shard of a partition takes calls before those that went to the old one.
+    OvertakeForwardedCalls = "overtake-forwarded-calls",
+    /// A partition that moves to another shard forgets its producers.
+    MoveWithoutProducers = "move-without-producers",
     /// Some commits do not wake the consumers that wait for them.
     LoseConsumerWakeUp = "lose-consumer-wake-up",
     /// Some appends do not wake the followers that wait for them.

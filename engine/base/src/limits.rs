@@ -40,6 +40,18 @@ pub const EARLY_SUBMISSION_ACKS_MIN: usize = 8;
 /// thread busy; more hide the time until the shard takes the result.
 pub const CONVERSIONS_MAX: usize = 4;
 
+/// The replicas that a shard gets while its log directory has other shards. Starts and passes over all partitions use one core for each shard.
+pub const PACKED_REPLICAS_MAX: usize = 4_000;
+
+/// How often a shard that is awake measures its use of a core. Milliseconds.
+pub const LOAD_SAMPLE_MS: u64 = 250;
+
+/// How long partitions that are about to move wait for their background work, or for their followers. Milliseconds.
+pub const HANDOVER_WAIT_MS: u64 = 100;
+
+/// The longest time for which calls wait for the disk before their partition moves. It stays on its shard otherwise. Milliseconds.
+pub const HANDOVER_PAUSE_MS_MAX: u64 = 500;
+
 /// Size of every WAL file in bytes.
 pub const WAL_FILE_BYTES: Limit<u64> = Limit::new(8 * 1024 * 1024, 256 * 1024);
 

@@ -143,6 +143,30 @@ impl Env {
         }
     }
 
+    /// Lets a simulated shard spend the time that this many batches of clients cost.
+    #[inline]
+    #[cfg_attr(
+        not(feature = "simulation"),
+        expect(unused_variables, reason = "real batches take real time")
+    )]
+    pub fn spend_on_batches(&self, count: usize) {
+        #[cfg(feature = "simulation")]
+        if let Self::Sim(it) = self {
+            it.spend_on_batches(count);
+        }
+    }
+
+    /// For how long the shard's thread has been busy, and the one that computes for its clients. That is their CPU time, and for a pinned
+    /// shard also the time that it has waited for its core. A simulated shard counts only the costs of batches.
+    #[must_use]
+    pub fn busy_times(&self) -> [Nanos; 2] {
+        match self {
+            Self::Ring(it) => it.busy_times(),
+            #[cfg(feature = "simulation")]
+            Self::Sim(it) => [it.cpu_time(), Nanos(0)],
+        }
+    }
+
     /// Returns a handle that wakes this shard from any thread, which completes [`Env::notified`].
     pub fn waker(&self) -> Arc<dyn Wake> {
         dispatch!(self, it => it.waker())

@@ -5,7 +5,16 @@ use millrace_formats::types::{NodeId, ShardId, TopicId, TopicPartition};
 
 /// The shard of each replica in an available log directory. A clone is cheap.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct Owners(pub(super) PersistentMap<TopicPartition, Owner>);
+pub struct Owners(pub(super) PersistentMap<TopicPartition, Owner>, LastMove);
+
+/// The latest move of replicas between the shards of a log directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct LastMove {
+    /// Counts the moves since the start.
+    pub number: u64,
+    /// The shard that got the replicas.
+    pub to: ShardId,
+}
 
 /// A shard, and the preferred leader under which its load counts the replica.
 pub(super) type Owner = (ShardId, NodeId);
@@ -21,6 +30,22 @@ impl Owners {
     #[must_use]
     pub fn placed(&self, at: TopicPartition) -> Option<ShardId> {
         self.0.get(&at).map(|(shard, _)| *shard)
+    }
+
+    /// The latest move that this table shows.
+    #[must_use]
+    pub const fn last_move(&self) -> LastMove {
+        self.1
+    }
+
+    /// Gives replicas to another shard of their log directory.
+    pub fn apply_move(&mut self, replicas: &[TopicPartition], step: LastMove) {
+        for at in replicas {
+            if let Some(&(_, leader)) = self.0.get(at) {
+                self.0.insert(*at, (step.to, leader));
+            }
+        }
+        self.1 = step;
     }
 
     pub(super) fn of_topic(&self, topic_id: TopicId) -> impl Iterator<Item = Owner> + use<> {

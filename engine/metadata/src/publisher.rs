@@ -28,6 +28,8 @@ pub struct MetadataPublisher {
     /// The last offset of the update that the shards are applying.
     applying: Option<Offset>,
     has_published: bool,
+    /// Set while replicas move between shards, which need the same metadata for that.
+    is_held: bool,
 }
 
 impl MetadataPublisher {
@@ -43,7 +45,7 @@ impl MetadataPublisher {
 
     /// The update to send to every shard now; `None` while they apply the previous one.
     pub fn next_update(&mut self) -> Option<MetadataUpdate> {
-        if self.applying.is_some() {
+        if self.applying.is_some() || self.is_held {
             return None;
         }
         let update = self.committed.pop_front()?;
@@ -54,6 +56,17 @@ impl MetadataPublisher {
         // The shards start with an empty image, while the source has loaded the log before its
         // first update.
         Some(MetadataUpdate::initial(update.image))
+    }
+
+    /// Holds further updates back, or ends that.
+    pub const fn set_held(&mut self, is_held: bool) {
+        self.is_held = is_held;
+    }
+
+    /// Whether all shards have the same metadata.
+    #[must_use]
+    pub const fn is_idle(&self) -> bool {
+        self.applying.is_none()
     }
 
     /// Every shard has applied the last update. Returns the offset up to which they know the log.

@@ -1,18 +1,19 @@
 //! Chooses the shards of this broker's replicas, among those of their log directories.
 //!
-//! Shard 0 decides, and publishes the result with the metadata. A replica keeps its shard until it leaves its directory or the broker stops.
-//! Nothing is stored: each start assigns all replicas anew.
+//! Shard 0 decides, and publishes the result with the metadata. New replicas go to the shards that are active, which are the first ones of
+//! each directory.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use millrace_base::limits::PACKED_REPLICAS_MAX;
 use millrace_formats::splitmix;
 use millrace_formats::types::{NodeId, ShardId, TopicId, TopicPartition, Uuid};
 
 use super::delta::{MetadataUpdate, PartitionOfTopic};
 use super::image::MetadataImage;
 use super::loads::Loads;
-use super::owners::Owners;
+use super::owners::{LastMove, Owners};
 use super::placement::LogDirs;
 
 /// The shards of this broker's replicas. The default assigns none, which leaves all to shard 0.
@@ -20,6 +21,8 @@ use super::placement::LogDirs;
 pub struct ShardAssignments {
     log_dirs: LogDirs,
     shards: ShardId,
+    /// Whether the load decides which of these shards are active. Otherwise all are.
+    is_elastic: bool,
     owners: Owners,
     /// The shards that replicas get as soon as the metadata show their move to another directory.
     reserved: Owners,
@@ -42,6 +45,47 @@ impl ShardAssignments {
         let mut assignments = Self { log_dirs, shards, ..Self::default() };
         assignments.assign(image.topics.iter_by_id().flat_map(PartitionOfTopic::all), moved);
         assignments
+    }
+
+    /// The same for a broker that uses few of its shards until the load needs more. Replicas return to their `previous` shards.
+    #[must_use]
+    pub fn elastic(
+        log_dirs: LogDirs,
+        shards: ShardId,
+        image: &MetadataImage,
+        moved: &BTreeMap<TopicPartition, Uuid>,
+        previous: &BTreeMap<TopicPartition, ShardId>,
+    ) -> Self {
+        let mut assignments = Self { log_dirs, shards, is_elastic: true, ..Self::default() };
+        let all = || image.topics.iter_by_id().flat_map(PartitionOfTopic::all);
+        for of in all() {
+            let recorded = of.partition.directory_on(assignments.log_dirs.node_id());
+            let dir = recorded.map(|it| *moved.get(&of.id()).unwrap_or(&it));
+            let is_available = dir.is_some_and(|it| assignments.log_dirs.index_of(it).is_some());
+            if let Some(&shard) = previous.get(&of.id()).filter(|it| is_available && **it < shards)
+            {
+                let leader = of.partition.preferred_leader();
+                assignments.owners.0.insert(of.id(), (shard, leader));
+                assignments.loads.add(shard, leader);
+            }
+        }
+        assignments.assign(all(), moved);
+        assignments
+    }
+
+    /// The number of replicas on each shard.
+    #[must_use]
+    pub fn replicas_by_shard(&self) -> Vec<usize> {
+        (0..self.shards).map(|shard| self.loads.replicas(shard)).collect()
+    }
+
+    /// Gives replicas to another shard of their log directory.
+    pub fn apply_move(&mut self, replicas: &[TopicPartition], step: LastMove) {
+        for &(shard, leader) in replicas.iter().filter_map(|at| self.owners.0.get(at)) {
+            self.loads.remove(shard, leader);
+            self.loads.add(step.to, leader);
+        }
+        self.owners.apply_move(replicas, step);
     }
 
     /// The current owners.
@@ -85,7 +129,8 @@ impl ShardAssignments {
                 self.release(at);
                 continue;
             };
-            if let Some(log_dir) = self.log_dirs.index_of(*moved.get(&at).unwrap_or(&recorded))
+            let log_dir = self.log_dirs.index_of(*moved.get(&at).unwrap_or(&recorded));
+            if let Some(log_dir) = log_dir
                 && !self.keep(at, leader, log_dir)
             {
                 let (replicas, leaders) = unassigned.entry((at.topic_id, log_dir)).or_default();
@@ -117,6 +162,10 @@ impl ShardAssignments {
     fn choose(&mut self, topic_id: TopicId, log_dir: usize, leaders: &[NodeId]) -> Vec<ShardId> {
         let mut shards: Vec<_> =
             (0..self.shards).skip(log_dir).step_by(self.log_dirs.count()).collect();
+        if self.is_elastic {
+            let replicas = Vec::from_iter(shards.iter().map(|shard| self.loads.replicas(*shard)));
+            shards.truncate(active_shards(&replicas).max(shards_for(&replicas, leaders.len())));
+        }
         // Otherwise the first partitions of all topics would meet on one shard.
         let hash = splitmix::mix((topic_id.0 >> 64) as u64 ^ (topic_id.0 as u64).rotate_left(32));
         let first = hash % shards.len().max(1) as u64;
@@ -125,6 +174,19 @@ impl ShardAssignments {
         let placed = placed.filter(|(shard, _)| self.log_dirs.index_for_shard(*shard) == log_dir);
         self.loads.spread(&shards, placed, leaders)
     }
+}
+
+/// How many shards of a log directory are active, if they have these numbers of replicas.
+#[must_use]
+pub fn active_shards(replicas: &[usize]) -> usize {
+    replicas.iter().rposition(|count| *count > 0).map_or(1, |last| last + 1)
+}
+
+/// The fewest shards of a log directory that take their replicas and `more`.
+#[must_use]
+pub fn shards_for(replicas: &[usize], more: usize) -> usize {
+    let total = replicas.iter().sum::<usize>() + more;
+    total.div_ceil(PACKED_REPLICAS_MAX).min(replicas.len()).max(1)
 }
 
 /// Removes a replica from a table and from the loads. Returns its shard.

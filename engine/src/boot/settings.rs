@@ -18,10 +18,11 @@ use millrace_metadata::record::{Endpoint, UserScramCredential};
 use millrace_metadata::snapshot_schedule::SnapshotSettings;
 use millrace_metadata::topic_config::TopicConfig;
 
+use crate::balancer::ActiveShards;
 use crate::shard::scrub::ScrubSettings;
 use crate::shard::{CommitStrategy, RecoveredState, ShardSettings};
 use crate::storage::write::wal_file::wal_file_name;
-use crate::storage::{Storage, StorageSettings};
+use crate::storage::{DescriptorBudget, Storage, StorageSettings};
 use crate::wal::allocator::WalFileId;
 
 /// Directory of the metadata log, in the first log directory.
@@ -50,6 +51,8 @@ pub struct EngineSettings {
     pub lock_files: Vec<Arc<OwnedFd>>,
     /// Number of shards, at least one per log directory.
     pub shards: ShardId,
+    /// Which of them have partitions.
+    pub active_shards: ActiveShards,
     /// The core that each shard is pinned to; `None` leaves the choice to the kernel.
     pub cores: Vec<Option<usize>>,
     /// How the shards wait for sockets and files.
@@ -128,6 +131,7 @@ impl EngineSettings {
             failed_log_dirs: Vec::new(),
             lock_files: Vec::new(),
             shards: 1,
+            active_shards: ActiveShards::Fixed(ShardId::MAX),
             cores: Vec::new(),
             io_backend: Backend::default(),
             memory_bytes: 64 << 20,
@@ -210,6 +214,25 @@ impl EngineSettings {
         files.saturating_add(lent.saturating_mul(guests))
     }
 
+    /// Whether a shard has all partitions of its log directory at a low load.
+    pub(super) fn is_packed_on(&self, shard: ShardId) -> bool {
+        matches!(self.active_shards, ActiveShards::ByLoad(_))
+            && usize::from(shard) < self.log_dirs.len()
+    }
+
+    /// The descriptors for the files of a shard. If these are scarce, the others leave some to the one on which partitions are packed.
+    fn descriptors_of(&self, shard: ShardId) -> usize {
+        let (each, dirs) = (self.per_shard(self.file_descriptors), self.log_dirs.len().max(1));
+        if !matches!(self.active_shards, ActiveShards::ByLoad(_)) || each >= DescriptorBudget::FULL
+        {
+            return each;
+        }
+        let others = (0..self.shards).skip(usize::from(shard) % dirs).step_by(dirs).count() - 1;
+        let spare = each.saturating_sub(2 * DescriptorBudget::SMALLEST) / 2;
+        let lent = spare.min((DescriptorBudget::FULL - each) / others.max(1));
+        if self.is_packed_on(shard) { each + lent * others } else { each - lent }
+    }
+
     /// One shard's part of a budget for all shards.
     pub(super) fn per_shard(&self, bytes: usize) -> usize {
         bytes / usize::from(self.shards.max(1))
@@ -245,7 +268,7 @@ pub(super) fn create_storage(
     shard: ShardId,
     recovered: &RecoveredState,
 ) -> Storage {
-    let descriptors = settings.per_shard(settings.file_descriptors);
+    let descriptors = settings.descriptors_of(shard);
     let settings = StorageSettings {
         shard,
         log_dir: Arc::from(settings.log_dir_of(shard)),
@@ -265,4 +288,23 @@ pub(super) fn create_storage(
         storage.link_wal_volume(wal_id);
     }
     storage
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn first_shards_get_more_of_scarce_descriptors() {
+        let settings = EngineSettings {
+            shards: 31,
+            active_shards: ActiveShards::ByLoad(32),
+            log_dirs: vec!["/a".into(), "/b".into()],
+            file_descriptors: 9_832,
+            ..EngineSettings::single_node(1, "/a".into(), TopicConfig::default())
+        };
+        let all = Vec::from_iter((0..31).map(|shard| settings.descriptors_of(shard)));
+        assert!(all.iter().sum::<usize>() <= 9_832 && all[0].min(all[1]) > 1_500, "{all:?}");
+        assert!(all.iter().all(|count| *count >= 2 * DescriptorBudget::SMALLEST), "{all:?}");
+    }
 }

@@ -11,13 +11,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_lite::future::BoxedLocal;
-use millrace_base::limits::{
-    METADATA_RESERVED_BYTES, SHARD_INCOMING_MESSAGES_MAX, SHARD_QUEUE_MESSAGES_MAX,
-};
+use millrace_base::limits::METADATA_RESERVED_BYTES;
 use millrace_formats::types::{ShardId, TopicPartition, Uuid};
-use millrace_io::ring::RingOptions;
 use millrace_io::runtime::{Runtime, ShardSpec};
-use millrace_io::shard_queue::{ShardQueueReceiver, ShardQueueSender, shard_queue};
+use millrace_io::shard_queue::ShardQueueReceiver;
 use millrace_io::{Env, Wake};
 use millrace_metadata::MetadataImage;
 use millrace_metadata::bootstrap::{self, NewEpoch};
@@ -25,14 +22,13 @@ use millrace_metadata::controller::Controller;
 use millrace_metadata::controller::call::BrokerRegistration;
 use millrace_metadata::mirrors::MIRROR_FEATURE;
 use millrace_metadata::quorum_state::{QUORUM_STATE, QuorumState};
-use millrace_metadata::shard_assignments::ShardAssignments;
 use millrace_metadata::snapshot::SnapshotId;
 use millrace_metadata::snapshot_schedule::SnapshotSchedule;
 use millrace_metadata::topic_config::TopicConfig;
 use millrace_metadata::topics::DIRECTORY_LOST;
 
 use super::broker_epoch::record_broker_epoch;
-use super::checkpoint_handover::hand_over_checkpoints;
+use super::checkpoint_handover::{assign_shards, hand_over_checkpoints};
 use super::cluster::{ClusterHooks, ClusterMetadata, JoinContext};
 use super::error::BootError;
 use super::files::{remove_durably, write_file};
@@ -42,6 +38,7 @@ use super::load_metadata::load_metadata_log;
 use super::missing_logs::find_missing_logs;
 use super::old_wal::retire_old_wal_files;
 use super::partition_dirs::locate_partitions;
+use super::queues::{ShardQueues, connect_shards, ring_options};
 use super::recovery::{convert_kafka_checkpoints, recover_state};
 use super::refusals::check_first_metadata;
 use super::reserved_space::{reserve_after_metadata_log, reserve_for_wal_files};
@@ -69,61 +66,6 @@ const QUORUM_STATE_BYTES_MAX: usize = 64 * 1024;
 
 /// How often to check whether the start is cancelled.
 const CANCEL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
-
-/// One shard's ends of the cross-shard queues.
-pub struct ShardQueues {
-    /// The shard.
-    pub shard: ShardId,
-    /// The queue to each shard, `None` for the shard itself.
-    pub senders: Vec<Option<ShardQueueSender<Message>>>,
-    /// The queue from the other shards, if there are any.
-    pub receivers: Vec<ShardQueueReceiver<Message>>,
-}
-
-/// Creates one queue to each shard, which all others share, so that an iteration costs the same with any number of shards.
-/// `wakes` are the wakers of the shards.
-#[must_use]
-pub fn connect_shards(wakes: &[Arc<dyn Wake>]) -> Vec<ShardQueues> {
-    let count = wakes.len();
-    let mut queues: Vec<ShardQueues> = (0..count)
-        .map(|shard| ShardQueues {
-            shard: ShardId::try_from(shard).expect("there are fewer than 65,536 shards"),
-            senders: Vec::with_capacity(count),
-            receivers: Vec::new(),
-        })
-        .collect();
-    let capacity = queue_capacity(count);
-    for (to, wake) in wakes.iter().enumerate() {
-        let (sender, receiver) =
-            (count > 1).then(|| shard_queue(capacity, Arc::clone(wake))).unzip();
-        queues[to].receivers.extend(receiver);
-        for (from, own) in queues.iter_mut().enumerate() {
-            own.senders.push(sender.clone().filter(|_| from != to));
-        }
-    }
-    queues
-}
-
-fn queue_capacity(shards: usize) -> usize {
-    (shards.saturating_sub(1) * SHARD_QUEUE_MESSAGES_MAX.get())
-        .min(SHARD_INCOMING_MESSAGES_MAX.get())
-}
-
-/// The receive buffers take at most a quarter of what the shard has for records.
-fn ring_options(shard_pool_bytes: usize) -> RingOptions {
-    let usual = RingOptions::default();
-    let affordable = shard_pool_bytes / 4 / usual.receive_buffer_bytes as usize;
-    let receive_buffers = usual.receive_buffers.min(1 << affordable.clamp(8, 1024).ilog2());
-    RingOptions { receive_buffers, ..usual }
-}
-
-/// The queues and receive buffers of all shards, for this [`EngineSettings::pool_bytes`]. Bytes.
-#[must_use]
-pub fn shard_buffer_bytes(shards: usize, pool_bytes: usize) -> usize {
-    let ring = ring_options(pool_bytes / shards.max(1));
-    let received = usize::from(ring.receive_buffers) * ring.receive_buffer_bytes as usize;
-    shards * (received + queue_capacity(shards) * size_of::<Message>())
-}
 
 /// The server of one shard. It starts once the broker is registered.
 pub type ShardServer<E = Env> = <E as Ignored<Serve>>::Type;
@@ -179,7 +121,10 @@ where
         // Keep released memory while there is load: page faults cost far more than reuse.
         spec.pool_bytes_max = settings.per_shard(settings.pool_bytes);
         spec.ring = ring_options(spec.pool_bytes_max);
-        spec.ring.shards_per_disk = usize::from(settings.shards) / settings.log_dirs.len().max(1);
+        if !settings.is_packed_on(shard) {
+            spec.ring.shards_per_disk =
+                usize::from(settings.shards) / settings.log_dirs.len().max(1);
+        }
         spec.backend = settings.io_backend;
         spec.lock_files.clone_from(&lock_files);
         specs.push(spec);
@@ -295,8 +240,7 @@ async fn boot_and_run(
         Ok(id)
     };
     let mut broker = recover_state(&client, &settings, cluster.is_some(), identify).await?;
-    let log_dirs = broker.identity.log_dirs.clone();
-    client.set_log_dirs(log_dirs.clone());
+    client.set_log_dirs(broker.identity.log_dirs.clone());
     broker.failed_log_dirs.iter().for_each(|log_dir| client.signals().disks.mark_failed(*log_dir));
     let mut metadata = match metadata_of_cluster {
         Some(loaded) => Metadata::Cluster(Box::new(loaded)),
@@ -311,7 +255,7 @@ async fn boot_and_run(
     let image = &metadata.image();
     let registration = image.cluster.broker(settings.node_id).filter(|_| cluster.is_some());
     broker.common.old_registration = registration.map(|registration| registration.epoch);
-    let assignments = ShardAssignments::new(log_dirs, settings.shards, image, &moved);
+    let assignments = assign_shards(&client, &settings, image, &moved).await?;
     let owners = assignments.owners();
     convert_kafka_checkpoints(&env, &settings, image, &mut broker).await?;
     let is_handed_over = hand_over_checkpoints(&client, &settings, image, owners).await?;
@@ -354,6 +298,7 @@ async fn boot_and_run(
                 drop(report.send(Ok(broker.identity.clone())));
                 restart_moves(&own_client, unfinished).await;
                 retire_old_wal_files(&own_client, &settings, broker).await;
+                crate::balancer::run(own_client, settings.active_shards).await;
             }
             Err(error) => drop(report.send(Err(error))),
         }

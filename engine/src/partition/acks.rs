@@ -49,6 +49,12 @@ impl<W> PendingAcks<W> {
         is_ready(&self.leader, offsets.durable()) || is_ready(&self.all, offsets.high_watermark())
     }
 
+    /// Whether an append waits for the high watermark.
+    #[must_use]
+    pub fn awaits_all(&self) -> bool {
+        !self.all.is_empty()
+    }
+
     /// All waiters.
     pub fn iter(&self) -> impl Iterator<Item = &W> {
         self.leader.iter().chain(&self.all).map(|(_, waiter)| waiter)

@@ -220,6 +220,8 @@ impl<W> Partition<W> {
     ) {
         let bytes = (head.len() + body.len()) as u64;
         self.roll_if_needed(now, header, bytes);
+        let is_compressed = header.compression_type() != Some(CompressionType::None);
+        self.work.appended(now.monotonic, bytes, is_compressed && self.is_leader());
         self.epochs.assign(header.partition_leader_epoch, header.base_offset);
         // Offsets that compaction has removed before the batch are found in it.
         let log_end = self.offsets.log_end();

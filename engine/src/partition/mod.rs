@@ -28,6 +28,7 @@ mod test_partition;
 pub mod tier;
 mod transactions;
 mod unreplicated;
+pub mod work;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -44,6 +45,7 @@ use producers::ProducerStates;
 use role::Role;
 use sealed::SealedSegments;
 use tier::Tier;
+use work::RecentWork;
 
 use crate::log::segment::{OpenSegment, SealedSegment};
 
@@ -136,6 +138,8 @@ pub struct Partition<W> {
     pub last_read: Option<Nanos>,
     /// Time of the last fetch that got records from memory.
     pub last_cache_hit: Option<Nanos>,
+    /// What its appends and reads have cost recently.
+    pub work: RecentWork,
     /// Records that were appended since the partition was opened.
     pub appended_records: u64,
     /// Bytes that were appended since the partition was opened.
@@ -238,6 +242,7 @@ impl<W> Partition<W> {
             arrivals: Arrivals::default(),
             last_read: None,
             last_cache_hit: None,
+            work: RecentWork::default(),
             appended_records: 0,
             appended_bytes: 0,
             led_batches: 0,

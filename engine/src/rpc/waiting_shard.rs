@@ -25,6 +25,7 @@ impl ShardClient {
     ) -> Option<ReadPart> {
         let mut shard = self.0.waiting_shard.borrow_mut();
         let part = shard.as_mut()?.read_from_memory(self.env().now(), item, needs_one, isolation);
+        self.note_use(self.0.shard);
         // The reads of one round count as one call. Only those before the first records have `needs_one`.
         self.count(|stats| stats.local_calls += u64::from(part.is_some() && needs_one));
         part

@@ -28,7 +28,8 @@ use millrace_metadata::observer::CommittedMetadata;
 use millrace_metadata::preferred_dirs::PreferLogDir;
 
 use super::event::Effect;
-pub use super::fetch::read_part::ReadPart;
+pub use super::fetch::read_part::{ReadPart, enforce_limits};
+use super::handover::call::{HandoverCall, HandoverReply};
 use super::in_sync::{AwaitInSyncChanges, FinishInSyncChanges, InSyncChange};
 use super::inventory::{
     CountMarkers, EstimateTimestamps, GroupCursor, ListGroups, ListPartitions, ListShareStates,
@@ -201,8 +202,27 @@ typed_calls! {
     FinishRepair(FinishRepair) -> (),
     /// Asks shard 0 for the shard that a partition moves to.
     ReserveShard(ReserveShard) -> Option<ShardId>,
+    /// Moves partitions between the shards of a log directory. The driver answers it.
+    Handover(Box<HandoverCall>) -> Box<HandoverReply>,
     /// Hands the shard new metadata. The reply comes when the shard has applied them.
     ApplyMetadata(ApplyMetadata) -> (),
+}
+
+/// For a shard that passes a call on without knowing its type.
+impl TypedCall<Self> for Call {
+    type Reply = Reply;
+
+    fn into_call(self) -> Self {
+        self
+    }
+
+    fn wrap_reply(reply: Reply) -> Reply {
+        reply
+    }
+
+    fn unwrap_reply(reply: Reply) -> Reply {
+        reply
+    }
 }
 
 /// A call from the server of one shard to that of another. The engine only carries it.

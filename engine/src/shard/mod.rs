@@ -13,9 +13,11 @@ pub mod commit;
 pub mod coordinators;
 pub mod event;
 mod fetch;
+pub mod handover;
 mod invariants;
 pub mod inventory;
 mod maintenance;
+mod nested_calls;
 mod partitions;
 pub mod pending;
 pub mod replication;
@@ -42,6 +44,7 @@ pub use coordinators::{controller_host, metadata_follower};
 use event::{CheckpointFile, Effect, Event, StorageError};
 pub use fetch::{log_state, query, read};
 use follower_fetches::FollowerFetches;
+use handover::Departures;
 use housekeeping::Housekeeping;
 use in_sync::InSyncChanges;
 use log_dir_moves::LogDirMoves;
@@ -194,6 +197,9 @@ pub struct Shard {
     unserved: UnservedPartitions,
     truncations: Truncations,
     moves: LogDirMoves,
+    departures: Departures,
+    /// In the whole broker, and at least one.
+    active_shards: usize,
     log_starts: LogStarts,
     raises: PendingRaises,
     coordinators: Coordinators,
@@ -300,6 +306,7 @@ impl Shard {
         let dynamic_settings = settings.broker_config.settings(&BrokerOverrides::default());
         let memory = PartitionMemory::new(&settings.producer_budget);
         Self {
+            active_shards: settings.shards.into(),
             settings,
             dynamic_settings,
             pool,
@@ -316,6 +323,7 @@ impl Shard {
             unserved: UnservedPartitions::new(missing_logs),
             truncations: Truncations::default(),
             moves: LogDirMoves::default(),
+            departures: Departures::default(),
             log_starts: LogStarts::new(log_starts),
             raises: PendingRaises::default(),
             coordinators: Coordinators::default(),
@@ -508,6 +516,7 @@ impl Shard {
             Call::BeginRepair(call) => self.on_begin_repair(now, caller.of(&call), &call, effects),
             Call::FinishRepair(call) => self.on_finish_repair(now, caller.of(&call), call, effects),
             Call::WithdrawReplicas(call) => self.on_withdraw(caller.of(&call), call, effects),
+            Call::Handover(_) => unreachable!("the driver answers it"),
             Call::ApplyMetadata(call) => {
                 self.on_apply_metadata(now, caller.of(&call), call, effects)
             }

@@ -25,6 +25,50 @@ pub struct ReplicationStats {
     pub times: ReplicationTimes,
 }
 
+/// Why partitions move to another shard.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MoveReason {
+    /// Their shard uses nearly all of its core.
+    Saturated,
+    /// It is much busier than the other active shards.
+    Uneven,
+    /// Fewer shards can do the work.
+    Packed,
+    /// `millrace.shards.shuffle.ms` is set.
+    Shuffled,
+}
+
+impl MoveReason {
+    /// All reasons, in the order of their numbers.
+    pub const ALL: [Self; 4] = [Self::Saturated, Self::Uneven, Self::Packed, Self::Shuffled];
+
+    /// The name in logs and metrics.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Saturated => "saturated",
+            Self::Uneven => "uneven",
+            Self::Packed => "packed",
+            Self::Shuffled => "shuffled",
+        }
+    }
+}
+
+/// The load of a shard, and the partitions that have left it since the start.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct MoveStats {
+    /// The part of a core that it has used lately.
+    pub load_permille: u64,
+    /// By [`MoveReason`].
+    pub departures: [u64; MoveReason::ALL.len()],
+    /// Partitions move in groups, each of which is one pause.
+    pub pauses: u64,
+    /// The sum of the pauses.
+    pub pause_ns: u64,
+    /// The longest one.
+    pub pause_ns_max: u64,
+}
+
 /// What an open partition takes without records, producers and indexes, including its metadata. Bytes.
 const PARTITION_BYTES: usize = 2_560;
 
@@ -99,6 +143,8 @@ pub struct ShardStats {
     /// Wall-clock time at which all segments had last been verified, or `None` if that has not happened since the
     /// start.
     pub last_scrub_ms: Option<TimestampMs>,
+    /// The load, and moves to other shards.
+    pub moves: MoveStats,
     /// The log cleaner.
     pub cleaner: CleanerStats,
     /// The replicas of the partitions.

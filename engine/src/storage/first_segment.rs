@@ -24,6 +24,13 @@ pub struct FirstSegmentMarker {
     stored: Cell<Option<FirstSegment>>,
 }
 
+impl FirstSegmentMarker {
+    pub(super) fn swap(&self, other: &Self) {
+        self.wanted.swap(&other.wanted);
+        self.stored.swap(&other.stored);
+    }
+}
+
 fn marker_path(dir: &PartitionDir, marker: FirstSegment) -> PathBuf {
     dir.path.join(marker.to_string())
 }

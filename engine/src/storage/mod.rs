@@ -6,6 +6,7 @@
 
 mod descriptor_budget;
 mod first_segment;
+pub(crate) mod handover;
 pub mod integrity;
 mod largest_timestamp;
 pub mod limits;

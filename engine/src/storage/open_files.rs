@@ -65,6 +65,12 @@ impl OpenFiles {
         self.unflushed.borrow_mut().insert((dir.incarnation, base));
     }
 
+    /// The segments of a directory that were written without a flush.
+    pub fn unflushed_in(&self, dir: &PartitionDir) -> Vec<Offset> {
+        let all = (dir.incarnation, Offset::MIN)..=(dir.incarnation, Offset::MAX);
+        self.unflushed.borrow().range(all).map(|(_, base)| *base).collect()
+    }
+
     /// Flushes the segments before `base` that were written without a flush.
     async fn flush_before(&self, dir: &PartitionDir, base: Offset) -> Result<(), StorageError> {
         let range = (dir.incarnation, Offset::MIN)..(dir.incarnation, base);

@@ -78,6 +78,11 @@ impl TransactionIndexes {
         self.deleted_before.set(0);
     }
 
+    pub(super) fn swap(&self, other: &Self) {
+        self.by_segment.swap(&other.by_segment);
+        self.deleted_before.swap(&other.deleted_before);
+    }
+
     /// Whether a segment with one of these base offsets has an index.
     pub fn has_any(&self, segments: Range<Offset>) -> bool {
         self.by_segment.borrow().range(segments).next().is_some()

@@ -19,6 +19,11 @@ pub(super) enum Subject {
 }
 
 impl Notice {
+    /// Makes followers read a log again, because their last read has not subscribed them.
+    pub(crate) const fn read_again(id: TopicPartition) -> Self {
+        Self::of(id, News::Records(Audience::Followers))
+    }
+
     pub(super) const fn of(id: TopicPartition, news: News) -> Self {
         Self(Subject::Log(id, news))
     }

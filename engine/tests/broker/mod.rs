@@ -9,6 +9,7 @@ mod cluster_member;
 mod deleted_records;
 mod descriptors;
 mod disk;
+mod elastic_shards;
 mod full_disk;
 mod hard_links;
 pub mod harness;

@@ -7,6 +7,7 @@
 use std::fmt;
 use std::path::Path;
 
+mod active_shards;
 pub mod admin;
 pub mod authorizer;
 pub mod broker_config;

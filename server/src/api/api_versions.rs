@@ -33,9 +33,7 @@ pub(super) async fn handle(
         return ApiVersionsResponse { error_code: error.code(), ..ApiVersionsResponse::default() };
     }
     let software = [&*request.client_software_name, &*request.client_software_version];
-    node.activity.set_software(&context.peer, software);
-    let census = node.metrics.sockets.count_software(software, &context.peer.listener);
-    context.peer.activity.software_census.replace(census);
+    context.peer.set_software(node, software);
     if context.peer.stage.get() == Stage::Versions {
         context.peer.stage.set(Stage::Handshake);
     }

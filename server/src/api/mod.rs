@@ -132,6 +132,7 @@ pub use quotas::Rate;
 use quotas::RequestTimer;
 pub(crate) use sasl::learn_own_password;
 pub use service::Service;
+pub(crate) use share::handover::attach_share_state;
 use stage::Stage;
 pub(crate) use tables::SERVED_BY_CONTROLLER;
 use tables::start_on_broker;

@@ -21,6 +21,7 @@ pub(crate) fn on_shard<T: Send + 'static, F: Future<Output = T> + 'static>(
     work: impl FnOnce(Rc<Broker>) -> F + Send + 'static,
 ) -> Started<T> {
     if shard == broker.client.shard() {
+        broker.client.note_use(shard);
         return Box::pin(work(Rc::clone(broker)));
     }
     let work: Work = Box::new(|broker| {

@@ -9,8 +9,7 @@ use std::rc::Rc;
 use millrace_formats::codec::Str;
 use millrace_formats::types::{Nanos, NodeId, ShardId};
 
-use super::RequestError;
-use super::activity::ConnectionActivity;
+use super::activity::{ConnectionActivity, truncated};
 use super::authorization::Grants;
 use super::fetch::FollowerSubscription;
 use super::produce::WaitingProduces;
@@ -18,6 +17,7 @@ use super::quotas::Throttle;
 use super::sasl::{SaslLogin, SaslSession};
 use super::share::waiting::Places;
 use super::stage::Stage;
+use super::{NodeContext, RequestError};
 use crate::fetch_sessions::LastSession;
 use crate::memory_budget::Reservation;
 
@@ -67,6 +67,7 @@ pub struct Peer {
     pub(super) sasl: SaslSession,
     pub(super) throttle: Throttle,
     pub(crate) activity: ConnectionActivity,
+    software: RefCell<Option<[String; 2]>>,
     /// Identifies the connection once it has opened a share session, and lists the shards of its sessions.
     pub(super) share_connection: OnceCell<(u64, RefCell<BTreeSet<ShardId>>)>,
     pub(super) share_places: RefCell<Places>,
@@ -74,8 +75,6 @@ pub struct Peer {
     pub(super) client_id: RepeatedText,
     pub(super) produced_topic: RepeatedText,
     pub(super) follower: RefCell<Option<Box<FollowerSubscription>>>,
-    /// The shard to which the connection should move before its next request.
-    pub(super) better_shard: Cell<Option<ShardId>>,
     paused_until: Cell<Option<Nanos>>,
 }
 
@@ -86,6 +85,9 @@ pub(crate) struct PeerIdentity {
     principal: Principal,
     name_forms: OnceCell<[String; 2]>,
     login: SaslLogin,
+    software: Option<[String; 2]>,
+    share_connection: OnceCell<(u64, RefCell<BTreeSet<ShardId>>)>,
+    paused_until: Option<Nanos>,
 }
 
 /// A text that most requests of a connection repeat.
@@ -110,19 +112,42 @@ impl RepeatedText {
     }
 }
 
-impl From<PeerIdentity> for Peer {
-    fn from(
-        PeerIdentity { address, listener, principal, name_forms, login }: PeerIdentity,
-    ) -> Self {
-        Self {
+impl PeerIdentity {
+    /// The client on the shard of `node`.
+    pub(crate) fn into_peer(self, node: &NodeContext) -> Peer {
+        let Self {
+            address,
+            listener,
+            principal,
+            name_forms,
+            login,
+            software,
+            share_connection,
+            paused_until,
+        } = self;
+        let peer = Peer {
             name_forms,
             sasl: login.into(),
-            ..Self::new(address, listener.into(), Some(principal))
+            share_connection,
+            paused_until: Cell::new(paused_until),
+            ..Peer::new(address, listener.into(), Some(principal))
+        };
+        if let Some([name, version]) = software {
+            peer.set_software(node, [&name, &version]);
         }
+        peer
     }
 }
 
 impl Peer {
+    /// Counts the connection for the name and the version of its client's software.
+    pub(super) fn set_software(&self, node: &NodeContext, software: [&str; 2]) {
+        node.activity.set_software(self, software);
+        let census = node.metrics.sockets.count_software(software, &self.listener);
+        self.activity.software_census.replace(census);
+        self.software.replace(Some(software.map(|text| truncated(text).to_owned())));
+    }
+
     /// Lets a broker keep its connection from the reserve, and an admin tool use it for a while. The id is not verified, because a
     /// client that pretends only gets what it would get below the limit.
     #[cold]
@@ -159,13 +184,13 @@ impl Peer {
             sasl: SaslSession::default(),
             throttle: Throttle::default(),
             activity: ConnectionActivity::default(),
+            software: RefCell::default(),
             share_connection: OnceCell::new(),
             share_places: RefCell::default(),
             client_id: RepeatedText::default(),
             produced_topic: RepeatedText::default(),
             fetch_session: LastSession::default(),
             follower: RefCell::default(),
-            better_shard: Cell::new(None),
             paused_until: Cell::new(None),
         }
     }
@@ -199,9 +224,9 @@ impl Peer {
         self.paused_until.take()
     }
 
-    /// Takes the shard to which the connection should move. One with share sessions stays, because they would end.
-    pub(crate) fn take_better_shard(&self) -> Option<ShardId> {
-        self.better_shard.take().filter(|_| self.share_connection.get().is_none())
+    /// Whether the connection can continue on another shard once it has no request in progress.
+    pub(crate) fn may_move(&self) -> bool {
+        self.is_authenticated() && !self.is_on_reserve.get() && !self.throttle.is_unreported()
     }
 
     pub(crate) fn identity(&self) -> PeerIdentity {
@@ -211,6 +236,9 @@ impl Peer {
             principal: self.principal().clone(),
             name_forms: self.name_forms.clone(),
             login: self.sasl.login(),
+            software: self.software.take(),
+            share_connection: self.share_connection.clone(),
+            paused_until: self.paused_until.get(),
         }
     }
 

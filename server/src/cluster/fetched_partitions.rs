@@ -171,9 +171,9 @@ impl FetchedPartitions {
     }
 
     /// Stops fetching a partition in leader epoch `epoch`, because the shard has a newer one. It may have reported that already.
-    pub(crate) fn end_epoch(&mut self, id: TopicPartition, epoch: LeaderEpoch) {
+    pub(crate) fn end_epoch(&mut self, id: TopicPartition, epoch: LeaderEpoch, until: Nanos) {
         if self.by_id.get(&id).is_some_and(|fetch| fetch.position.leader_epoch == epoch) {
-            self.pause(id, Nanos::NEVER);
+            self.pause(id, until);
         }
     }
 
@@ -292,11 +292,11 @@ mod tests {
         let mut partitions = partitions();
         let next = ReplicaPosition { leader_epoch: 2, ..position(4) };
         partitions.resume(id(0), next);
-        partitions.end_epoch(id(0), 1);
+        partitions.end_epoch(id(0), 1, Nanos::NEVER);
         partitions.resume(id(0), position(6));
         let fetch = partitions.by_id[&id(0)];
         assert_eq!((fetch.position, fetch.paused_until), (next, None));
-        partitions.end_epoch(id(0), 2);
+        partitions.end_epoch(id(0), 2, Nanos::NEVER);
         assert_eq!(partitions.by_id[&id(0)].paused_until, Some(Nanos::NEVER));
     }
 }

@@ -35,7 +35,7 @@ use crate::protocol::messages::{FetchRequest, FetchResponse};
 use crate::remote_reads::is_tiered;
 
 /// A new broker looks up where each of its tiered logs begins. Each lookup has a connection to the leader while it waits for the store.
-/// The shards divide this number.
+/// The active shards divide this number.
 const TIERED_LOOKUPS_MAX: usize = 8;
 
 /// Replicates all partitions of this shard whose leaders are other brokers. Does not return.
@@ -101,13 +101,15 @@ struct Fetcher {
     failures: Cell<u32>,
     /// When the next request may be interrupted.
     next_interrupt: Cell<Nanos>,
+    /// The last move that has brought partitions to this shard, and when.
+    last_arrival: Cell<(u64, Nanos)>,
     /// Counts up to [`TIERED_LOOKUPS_MAX`].
     tiered_lookups: MemoryBudget,
 }
 
 /// Why a connection is not used any more.
 enum ConnectionEnd {
-    /// It waits for records while other partitions have to be fetched at once.
+    /// It waits for records while other partitions have to be fetched at once, or none is left.
     Interrupted,
     Failed(String),
 }
@@ -120,7 +122,7 @@ impl Fetcher {
         (node_id, leader): (NodeId, NodeId),
         memory_bytes: u64,
     ) -> Self {
-        let lookups_max = TIERED_LOOKUPS_MAX.div_ceil(client.shards().into());
+        let lookups_max = TIERED_LOOKUPS_MAX.div_ceil(client.signals().loads.active_shards());
         Self {
             client,
             config,
@@ -134,6 +136,7 @@ impl Fetcher {
             failures: Cell::new(0),
             tiered_lookups: MemoryBudget::new(lookups_max),
             next_interrupt: Cell::default(),
+            last_arrival: Cell::default(),
         }
     }
 
@@ -144,13 +147,21 @@ impl Fetcher {
         if known.is_some_and(|known| known.position.leader_epoch == position.leader_epoch) {
             return;
         }
+        let last = self.client.last_move();
+        if last.to == self.client.shard() && last.number > self.last_arrival.get().0 {
+            self.last_arrival.set((last.number, self.client.env().now()));
+        }
         partitions.add(id, position);
         partitions.resume(id, position);
         self.has_changes.raise();
     }
 
     fn remove(&self, id: TopicPartition) {
-        self.partitions.borrow_mut().remove(id);
+        let mut partitions = self.partitions.borrow_mut();
+        partitions.remove(id);
+        if partitions.by_id.is_empty() {
+            self.has_changes.raise();
+        }
     }
 
     async fn run(self: Rc<Self>) {
@@ -200,6 +211,9 @@ impl Fetcher {
         loop {
             self.resume_due();
             self.pause_throttled();
+            if self.partitions.borrow().by_id.is_empty() {
+                return ConnectionEnd::Interrupted;
+            }
             if self.partitions.borrow().is_idle() {
                 self.wait_for_partitions().await;
                 continue;
@@ -344,7 +358,17 @@ impl Fetcher {
             }
             // The shard reports the new leader.
             Err(ReplicationError::NotFollower | ReplicationError::EpochChanged { .. }) => {
-                self.partitions.borrow_mut().end_epoch(id, epoch);
+                // A partition that had moved to another shard may be back, in the same epoch.
+                let at = self.client.env().now().plus_ms(REPLICA_RETRY_MS_MIN);
+                let has_moves = self.client.last_move().number > 0;
+                self.partitions.borrow_mut().end_epoch(
+                    id,
+                    epoch,
+                    if has_moves { at } else { Nanos::NEVER },
+                );
+                if has_moves {
+                    self.has_changes.raise();
+                }
             }
             Err(error) => self.fail(id, &error.to_string()),
         }

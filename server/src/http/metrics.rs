@@ -15,6 +15,7 @@ use super::health::Health;
 use super::kafka_metrics::put_kafka_metrics;
 use super::memory_metrics::put_memory;
 use super::mirror_metrics::put_mirrors;
+use super::move_metrics::put_moves;
 use super::process::ProcessStats;
 use super::prometheus::{Exposition, MetricFamily, MetricType};
 use super::quarantine::count_quarantined;
@@ -406,6 +407,7 @@ fn put_engine(out: &mut Exposition, reports: &[ShardReport]) {
             family.put(&[("shard", shard), ("strategy", &strategy.name())], is_used);
         }
     }
+    put_moves(out, reports);
     for (kind, name, help, read) in STATS {
         let mut family = out.family(*kind, name, help);
         for report in reports {

@@ -14,6 +14,7 @@ mod mbeans;
 mod memory_metrics;
 mod metrics;
 mod mirror_metrics;
+mod move_metrics;
 mod node_report;
 mod process;
 mod prometheus;

@@ -1,5 +1,6 @@
 //! Derives the engine's settings from the broker's configuration and the machine.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use millrace_config::BrokerConfig;
@@ -10,7 +11,7 @@ use millrace_config::listeners::Listener;
 use millrace_config::topology::Topology;
 use millrace_coordinators::coordinator::budget::ProducerBudget;
 use millrace_coordinators::group::{GroupConfig, StateBudget};
-use millrace_engine::boot::{EngineSettings, ScrubSettings};
+use millrace_engine::boot::{ActiveShards, EngineSettings, ScrubSettings};
 use millrace_engine::shard::CommitStrategy;
 use millrace_io::backend::Backend;
 use millrace_metadata::bootstrap::SUPPORTED_FEATURES;
@@ -41,6 +42,7 @@ pub(super) fn engine_settings(config: &Arc<BrokerConfig>, addresses: &Addresses)
         failed_log_dirs: Vec::new(),
         lock_files: Vec::new(),
         shards: millrace.shards,
+        active_shards: active_shards(config),
         cores: shard_cores(config),
         io_backend: forced_backend(config).unwrap_or_default(),
         memory_bytes: bytes(
@@ -158,6 +160,20 @@ fn group_config(config: &BrokerConfig) -> GroupConfig {
     }
 }
 
+/// More active shards than cores would only take turns.
+fn active_shards(config: &BrokerConfig) -> ActiveShards {
+    let cores = || match BTreeSet::from_iter(&config.millrace.pin_cores).len() {
+        0 => std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
+        pinned => pinned,
+    };
+    let fixed = config.fixed_active_shards().map(ActiveShards::Fixed);
+    config
+        .shuffle_ms()
+        .map(ActiveShards::Shuffled)
+        .or(fixed)
+        .unwrap_or_else(|| ActiveShards::ByLoad(cores()))
+}
+
 /// The core of each shard: `millrace.pin.cores`, or a choice among the cores that this process may use.
 fn shard_cores(config: &BrokerConfig) -> Vec<Option<usize>> {
     let shards = usize::from(config.millrace.shards);
@@ -192,6 +208,15 @@ pub(super) fn log_resources(config: &BrokerConfig, settings: &EngineSettings) {
     let pinning = if cores.is_empty() { "not pinned" } else { "pinned to " };
     let (machine, shards) = (Topology::detect(), settings.shards);
     tracing::info!("{machine}; shards: {shards}, {pinning}{cores}");
+    match settings.active_shards {
+        ActiveShards::ByLoad(_) => {}
+        ActiveShards::Fixed(count) => {
+            tracing::info!("active shards: {count} (millrace.shards.active)")
+        }
+        ActiveShards::Shuffled(ms) => tracing::info!(
+            "partitions move between shards every {ms} ms, which is slow and only meant for tests (millrace.shards.shuffle.ms)"
+        ),
+    }
     let (memory, cache) =
         (config.millrace.memory_bytes >> 20, config.millrace.read_cache_bytes >> 20);
     tracing::info!("memory: {memory} MiB, and up to {cache} MiB of free memory as a read cache");
@@ -207,6 +232,20 @@ mod tests {
         let host = HostEnvironment { cores: 1, host_name: None };
         let loaded = load(properties.as_bytes(), &[], &host).expect("valid");
         engine_settings(&Arc::new(loaded.config), &Addresses::new())
+    }
+
+    #[test]
+    fn active_shards_follow_the_load_unless_they_are_set() {
+        for (properties, expected) in [
+            ("millrace.pin.cores=1-5", ActiveShards::ByLoad(5)),
+            ("millrace.shards.active=3", ActiveShards::Fixed(3)),
+            ("millrace.shards.active=1", ActiveShards::Fixed(2)),
+            ("millrace.shards.active=9", ActiveShards::Fixed(5)),
+            ("millrace.shards.active=3\nmillrace.shards.shuffle.ms=7", ActiveShards::Shuffled(7)),
+        ] {
+            let engine = settings(&format!("log.dirs=/a,/b\nmillrace.shards=5\n{properties}"));
+            assert_eq!(engine.active_shards, expected, "{properties}");
+        }
     }
 
     #[test]

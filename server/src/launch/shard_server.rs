@@ -23,8 +23,8 @@ use super::promotion::Promotion;
 use super::{LaunchError, certificates, startup_topics, token_keys};
 use crate::api::authorization::{SharedAclIndex, configured_authorizer};
 use crate::api::{
-    Broker, MetadataOwner, Service, deliver_markers, mirrors, node_logins, on_shard,
-    serve_other_shards,
+    Broker, MetadataOwner, Service, attach_share_state, deliver_markers, mirrors, node_logins,
+    on_shard, serve_other_shards,
 };
 use crate::cluster::controlled_shutdown::ShutdownRequest;
 use crate::cluster::controller_channel::ControllerChannel;
@@ -179,6 +179,7 @@ impl ServerTemplate {
         broker.node.authorizer = configured_authorizer(&broker.client, &broker.config, self.acls);
         broker.fetch_sessions = self.fetch_sessions;
         let broker = Rc::new(broker);
+        attach_share_state(&broker);
         let acceptor = Rc::new(Acceptor {
             node: Service::Broker(Rc::clone(&broker)),
             request_memory,

@@ -12,12 +12,14 @@ use std::net::Shutdown;
 use std::pin::pin;
 use std::rc::Rc;
 
-use millrace_formats::types::Nanos;
+use bytes::BytesMut;
+use millrace_formats::types::{Nanos, ShardId};
 use millrace_io::event::{Event, race_woken};
 use millrace_io::network::StreamSocket;
 
 use super::disconnect::CloseReason;
 use super::frame_memory::{FrameMemory, FrameNeed};
+use super::placement::Placement;
 use super::session::{NextStep, Session};
 use super::slow_sender::SenderWatch;
 use super::socket_memory::BufferGrants;
@@ -58,6 +60,20 @@ pub struct Connection<S> {
     /// Raised when a response with records starts to be sent.
     send_started: Event,
     has_sent_records: Cell<bool>,
+    /// `None` if the connection cannot move to another shard.
+    placement: Option<RefCell<Placement>>,
+}
+
+/// What a connection without requests in progress takes to another shard.
+#[derive(Default)]
+pub(super) struct ConnectionState {
+    pub buffers: BufferGrants,
+    pub placement: Option<Placement>,
+    /// Bytes of requests that have not started.
+    pub received: BytesMut,
+    pub has_omitted_responses: bool,
+    pub has_sent_records: bool,
+    pub last_response: Option<Nanos>,
 }
 
 /// A response whose records occupy memory that other clients may need.
@@ -99,7 +115,32 @@ impl<S: StreamSocket> Connection<S> {
             in_flight: RefCell::default(),
             send_started: Event::default(),
             has_sent_records: Cell::new(false),
+            placement: None,
         }
+    }
+
+    /// Continues where a connection on another shard has stopped.
+    pub(super) fn with_state(mut self, state: ConnectionState) -> Self {
+        self.session.get_mut().resume(state.received, state.has_omitted_responses);
+        Self {
+            buffers: state.buffers,
+            placement: state.placement.map(RefCell::new),
+            has_sent_records: Cell::new(state.has_sent_records),
+            last_response: Cell::new(state.last_response),
+            ..self
+        }
+    }
+
+    pub(super) fn into_parts(mut self) -> (S, ConnectionState) {
+        let state = ConnectionState {
+            buffers: self.buffers,
+            placement: self.placement.map(RefCell::into_inner),
+            received: self.session.get_mut().take_buffer(0).0,
+            has_omitted_responses: self.session.get_mut().has_omitted_responses(),
+            has_sent_records: self.has_sent_records.get(),
+            last_response: self.last_response.get(),
+        };
+        (self.stream, state)
     }
 
     /// Serves the client until the connection ends. `frame_memory` is an empty reservation for the frame that
@@ -111,9 +152,20 @@ impl<S: StreamSocket> Connection<S> {
         let watch_idleness = pin!(self.watch_idleness());
         let watch_stalled = pin!(self.watch_stalled());
         let watch_sender = pin!(self.sender.run(self.node.client.env(), &self.stream));
-        let reason = race_woken([receive, send, watch_idleness, watch_stalled, watch_sender]).await;
+        let mut all =
+            pin!(race_woken([receive, send, watch_idleness, watch_stalled, watch_sender]));
+        let reason = poll_fn(|cx| {
+            let Some(placement) = &self.placement else { return all.as_mut().poll(cx) };
+            let _of_other_tasks = self.node.client.take_used_shards();
+            let poll = all.as_mut().poll(cx);
+            placement.borrow_mut().count(self.node.client.take_used_shards());
+            poll
+        })
+        .await;
         self.peer.names.take();
-        self.node.close_sessions(&self.peer);
+        if !matches!(reason, CloseReason::Relocated(_)) {
+            self.node.close_sessions(&self.peer);
+        }
         if reason.is_error() && !self.peer.is_authenticated() {
             self.node.metrics.count_authentication(AuthenticationResult::Failed);
         }
@@ -188,11 +240,10 @@ impl<S: StreamSocket> Connection<S> {
         }
         // The socket can move here, because no receive is in progress.
         if frame_memory.bytes() == 0
-            && self.session.borrow().is_idle()
-            && let Some(to) = self.peer.take_better_shard()
+            && let Some(to) = self.better_shard()
         {
             self.await_responses().await;
-            return Err(CloseReason::Relocated(to));
+            return if self.peer.may_move() { Err(CloseReason::Relocated(to)) } else { Ok(()) };
         }
         let api_key = self.session.borrow().announced_api_key();
         let next = self.session.borrow_mut().next_step()?;
@@ -248,6 +299,13 @@ impl<S: StreamSocket> Connection<S> {
             NextStep::Receive | NextStep::ReceiveDirect { .. } => self.receive_copy().await?,
         }
         Ok(())
+    }
+
+    #[inline]
+    fn better_shard(&self) -> Option<ShardId> {
+        let mut placement = self.placement.as_ref()?.borrow_mut();
+        let client = &self.node.client;
+        placement.better_shard(client.shard(), self.last_progress.get(), &client.signals().loads)
     }
 
     async fn receive_copy(&self) -> Result<(), CloseReason> {

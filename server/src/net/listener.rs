@@ -11,7 +11,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use bytes::BytesMut;
 use millrace_config::BrokerConfig;
 use millrace_config::broker_config::NetworkConfig;
 use millrace_config::quotas::{listener_connections_max, protected_listener};
@@ -22,9 +21,10 @@ use millrace_io::event::yield_now;
 use millrace_io::network::{SocketOptions, StreamSocket};
 
 use self::relocation::Established;
-use super::connection::Connection;
+use super::connection::{Connection, ConnectionState};
 use super::connection_rate::ConnectionRates;
 use super::disconnect::{CloseReason, log_disconnect};
+use super::placement::Placement;
 use super::socket_memory::{BufferGrants, SocketMemory};
 use super::tls::TlsListener;
 use crate::api::{Peer, Principal, Service};
@@ -382,10 +382,16 @@ impl Acceptor {
         let (acceptor, listener) = (Rc::clone(self), Rc::clone(listener));
         let has_sasl = self.node.config.sasl.listeners.contains_key(&*listener);
         let buffers = BufferGrants::new(self.quotas.socket_memory.as_ref(), &self.node.config);
+        let may_move = self
+            .node
+            .broker()
+            .is_some_and(|it| it.client.shards() > 1 && it.acceptor.get().is_some());
+        let placement = may_move.then(|| Placement::new(self.node.client.env().random()));
         let state = move |principal| {
             let peer = Rc::new(Peer::new(address, listener, principal));
             peer.is_on_reserve.set(is_on_reserve);
-            Established { peer, permit, buffers, received: BytesMut::new() }
+            let connection = ConnectionState { buffers, placement, ..ConnectionState::default() };
+            Established { peer, permit, connection }
         };
         let env = self.node.client.env();
         // Each transport has its own kind of task, so plaintext does not pay for TLS.
@@ -414,18 +420,17 @@ impl Acceptor {
         state: &mut Established,
     ) -> Option<(ShardId, S)> {
         let Self { node, request_memory, .. } = self;
-        let mut connection =
-            Connection::new(node.clone(), stream, Rc::clone(&state.peer), request_memory);
-        connection.buffers = std::mem::take(&mut state.buffers);
-        connection.session.borrow_mut().return_buffer(std::mem::take(&mut state.received));
+        let connection =
+            Connection::new(node.clone(), stream, Rc::clone(&state.peer), request_memory)
+                .with_state(std::mem::take(&mut state.connection));
         let reason = connection.run(request_memory.reservation()).await;
         let CloseReason::Relocated(to) = reason else {
             self.record_end(&state.peer, &reason);
             return None;
         };
-        (state.received, _) = connection.session.borrow_mut().take_buffer(0);
-        state.buffers = connection.buffers;
-        Some((to, connection.stream))
+        let stream;
+        (stream, state.connection) = connection.into_parts();
+        Some((to, stream))
     }
 
     fn record_end(&self, peer: &Peer, reason: &CloseReason) {

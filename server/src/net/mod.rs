@@ -17,6 +17,7 @@ pub mod disconnect;
 mod frame_memory;
 mod handshake;
 pub mod listener;
+mod placement;
 pub mod session;
 mod slow_sender;
 mod socket_memory;

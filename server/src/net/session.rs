@@ -137,6 +137,12 @@ impl Session {
         }
     }
 
+    /// Continues the session of another shard, which had these bytes left.
+    pub(super) fn resume(&mut self, received: BytesMut, has_omitted_responses: bool) {
+        self.return_buffer(received);
+        self.has_omitted_responses = has_omitted_responses;
+    }
+
     /// Appends received bytes.
     pub fn receive(&mut self, bytes: &[u8]) {
         self.receive_with(bytes, BytesMut::with_capacity);

@@ -78,6 +78,8 @@ impl Broker {
         let common = [
             "listeners=PLAINTEXT://127.0.0.1:0",
             "millrace.shards=1",
+            // A test that asks for several shards wants calls between them.
+            "millrace.shards.active=128",
             "millrace.wal.bytes=16777216",
             "millrace.admin.listener=127.0.0.1:0",
         ];

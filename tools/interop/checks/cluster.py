@@ -25,7 +25,7 @@ SETTINGS = {
     "broker.session.timeout.ms": SESSION_MS, "broker.heartbeat.interval.ms": 1000, "replica.lag.time.max.ms": 5000,
     "replica.socket.timeout.ms": 5000,
     "group.initial.rebalance.delay.ms": 0, "offsets.topic.num.partitions": 4, "log.segment.bytes": 1 << 20,
-    "auto.leader.rebalance.enable": "false", "millrace.shards": 2, "millrace.wal.bytes": 16 << 20,
+    "auto.leader.rebalance.enable": "false", "millrace.shards": 2, "millrace.shards.shuffle.ms": 300, "millrace.wal.bytes": 16 << 20,
 }
 # How many failures happen to a cluster. 0 means a short run.
 ROUNDS = int(os.environ.get("INTEROP_CLUSTER_ROUNDS", "0"))

@@ -50,10 +50,10 @@ def expect_all_read(member: JavaMember, numbers: set[int]) -> None:
     member.close()
 
 
-@check("many shards: three brokers with 15 shards and two log directories lose nothing of Java and librdkafka across a SIGKILL",
+@check("many shards: three brokers with 15 shards and two log directories lose nothing of Java and librdkafka across moves and a SIGKILL",
        needs=NEEDS, stage=FRESH, targets=("millrace",), seconds=400, quick=False)
 def main_job(context: Context) -> None:
-    with three_nodes(context, {**SETTINGS, "millrace.shards": SHARDS}) as cluster, ThreadPoolExecutor() as pool:
+    with three_nodes(context, {**SETTINGS, "millrace.shards": SHARDS, "millrace.shards.shuffle.ms": 20}) as cluster, ThreadPoolExecutor() as pool:
         for node in cluster.nodes:
             node.add_log_dir()
         cluster.start()
@@ -165,7 +165,7 @@ def secured_moves(context: Context) -> None:
     secure_as_documented(cluster, authority)
     for node in cluster.brokers.values():
         node.overrides |= {"millrace.shards": shards, "millrace.admin.listener": f"127.0.0.1:{kafka_node.free_port()}",
-                           "connections.max.reauth.ms": 8000}
+                           "millrace.shards.active": shards, "connections.max.reauth.ms": 8000}
     leader = cluster.brokers[1]
     login = Login(cluster.bootstrap, "SASL_SSL", "SCRAM-SHA-512", "admin", password("admin"), str(authority.certificate)).librdkafka()
     confluent.QUIET.update(login)

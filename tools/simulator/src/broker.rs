@@ -11,8 +11,8 @@ use millrace_base::has_small_limits;
 use millrace_base::limits::WAL_FILE_BYTES;
 use millrace_engine::boot::cluster::ClusterHooks;
 use millrace_engine::boot::{
-    BootError, BrokerIdentity, BrokerSignals, EngineSettings, ShardServer, ShardShutdown,
-    clean_shutdown_files, connect_shards, run_shard,
+    ActiveShards, BootError, BrokerIdentity, BrokerSignals, EngineSettings, ShardServer,
+    ShardShutdown, clean_shutdown_files, connect_shards, run_shard,
 };
 use millrace_engine::log::offset_checkpoint::PartitionOffset;
 use millrace_engine::shard::scrub::ScrubSettings;
@@ -81,6 +81,11 @@ pub(super) fn read_cache_bytes(shards: ShardId) -> usize {
 fn settings(setup: BrokerConfig) -> EngineSettings {
     EngineSettings {
         shards: setup.shards,
+        active_shards: match setup.wal_bytes / WAL_FILE_BYTES.get() {
+            3 => ActiveShards::Shuffled(1),
+            5 => ActiveShards::Shuffled(20),
+            _ => ActiveShards::Fixed(setup.shards),
+        },
         memory_bytes: setup.memory_bytes,
         read_cache_bytes: read_cache_bytes(setup.shards),
         wal_bytes: setup.wal_bytes,

@@ -82,6 +82,9 @@ fn detectors(injected: InjectedFault) -> &'static [Detector] {
         | InjectedFault::ReorderWhileOpening
         | InjectedFault::UnorderedSharedWal
         | InjectedFault::ReleaseSharedWalEarly
+        | InjectedFault::MoveBeforeFlush
+        | InjectedFault::OvertakeForwardedCalls
+        | InjectedFault::MoveWithoutProducers
         | InjectedFault::KeepEndMark
         | InjectedFault::SwapBeforeFlush => &[Detector::Crashes, Detector::PowerCuts],
         InjectedFault::ReleaseLockEarly => &[Detector::QuickRestarts],

@@ -56,6 +56,7 @@ async fn wait_for_data(
 ) {
     let deadline = Nanos(client.env().now().0 + context.rng.log_uniform(20_000_000));
     let bytes_min = usize::try_from(context.rng.log_uniform(20_000)).unwrap_or(1);
+    let last_move = client.last_move();
     let Some(Ok(first)) = read(context, client, key, end, READ_ALL).await else { return };
     if first.bytes > 0 || first.high_watermark != end || first.last_stable_offset != end {
         return;
@@ -80,8 +81,12 @@ async fn wait_for_data(
         && part.next_offset >= part.high_watermark
         && !context.may_move(key)
     {
-        let bytes = part.bytes;
-        context.fail(format!("{key:?}: {bytes} bytes at {end} ended a wait for {bytes_min}"));
+        // A move to another shard also ends the wait. The fetch then reads again, and continues to wait.
+        let is_moving = client.signals().loads.begin_inventory().must_wait();
+        if !is_moving && client.last_move() == last_move {
+            let bytes = part.bytes;
+            context.fail(format!("{key:?}: {bytes} bytes at {end} ended a wait for {bytes_min}"));
+        }
     }
 }
 

@@ -20,7 +20,7 @@ pub use millrace_formats::coordinator_record::CoordinatorRecord;
 use millrace_formats::record::batches::RecordBatch;
 use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
 use millrace_formats::types::{Clock, Nanos, Offset, ProducerId};
-pub use runtime::{CoordinatorRuntime, LoadId, Operation, SendId};
+pub use runtime::{CoordinatorRuntime, LoadId, MovingCoordinator, Operation, SendId};
 
 /// Identifies a request. The caller chooses it, and gets it back with the reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -20,6 +20,21 @@ pub struct SendId {
     token: Token,
 }
 
+impl SendId {
+    /// The log of the coordinator.
+    #[must_use]
+    pub const fn sender(self) -> TopicPartition {
+        self.sender
+    }
+}
+
+/// What a runtime has of a partition that moves to another shard.
+#[derive(Debug)]
+pub struct MovingCoordinator<C: Coordinator> {
+    hosted: Option<Box<Hosted<C>>>,
+    last_load: LoadId,
+}
+
 /// Identifies one load of a coordinator, from the read of its log until it is unloaded. The default identifies none.
 ///
 /// Reads and appends continue after an unload. Their results must not reach the next coordinator of the same partition.
@@ -164,6 +179,26 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
         };
         assert!(self.hosted.insert(partition, hosted).is_none(), "{partition:?} is loaded twice");
         self.last_load
+    }
+
+    /// Takes the coordinator of a partition away, if it has one. It must be loaded, and have no pending append.
+    pub fn take(&mut self, partition: TopicPartition) -> MovingCoordinator<C> {
+        let hosted = self.hosted.remove(&partition).map(Box::new);
+        if let Some(hosted) = &hosted {
+            debug_assert!(hosted.loading.is_none() && hosted.appends.is_empty());
+            self.deadlines.remove(&(hosted.deadline, partition));
+        }
+        MovingCoordinator { hosted, last_load: self.last_load }
+    }
+
+    /// Continues with what another shard has taken away.
+    pub fn adopt(&mut self, partition: TopicPartition, moving: MovingCoordinator<C>) {
+        // The results of earlier loads follow the partition.
+        self.last_load.0 = self.last_load.0.max(moving.last_load.0);
+        let Some(hosted) = moving.hosted else { return };
+        self.deadlines
+            .extend((hosted.deadline != Nanos::NEVER).then_some((hosted.deadline, partition)));
+        self.hosted.insert(partition, *hosted);
     }
 
     /// The load of the coordinator that a partition has now, if it has one.

@@ -1,5 +1,6 @@
 //! [`Env`](crate::Env) over a shard's io_uring or epoll.
 
+use std::cell::{Cell, OnceCell};
 use std::io;
 use std::path::Path;
 use std::rc::Rc;
@@ -34,9 +35,16 @@ struct Inner {
     /// By [`LoginWork`].
     logins: [WaitingThreads; 3],
     client_computations: BlockingThread,
+    /// The CPU time of those that have ended.
+    computed_ns: Cell<u64>,
+    is_pinned: OnceCell<bool>,
     background_computations: BlockingThread,
     /// Flushes of a whole file system take long. Few brokers need this thread.
     whole_flushes: BlockingThread,
+}
+
+fn thread_cpu_ns() -> u64 {
+    super::sys::clock_ns(libc::CLOCK_THREAD_CPUTIME_ID)
 }
 
 /// The production [`Env`](crate::Env) of one shard. Cheap to clone.
@@ -61,6 +69,8 @@ impl RingEnv {
             waiting,
             logins,
             client_computations,
+            computed_ns: Cell::new(0),
+            is_pinned: OnceCell::new(),
             background_computations,
             whole_flushes,
         }))
@@ -141,7 +151,25 @@ impl RingEnv {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
-        self.0.client_computations.run(work).await
+        let timed = || {
+            let (before, result) = (thread_cpu_ns(), work());
+            (result, thread_cpu_ns() - before)
+        };
+        let (result, nanos) = self.0.client_computations.run(timed).await?;
+        self.0.computed_ns.update(|sum| sum + nanos);
+        Ok(result)
+    }
+
+    /// See [`crate::Env::busy_times`].
+    pub(crate) fn busy_times(&self) -> [Nanos; 2] {
+        let has_one_core = || std::thread::available_parallelism().is_ok_and(|it| it.get() == 1);
+        let waited = || {
+            let times = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
+            times.split(' ').nth(1)?.parse::<u64>().ok()
+        };
+        // The kernel moves any other thread to an idle core by itself.
+        let waited = self.0.is_pinned.get_or_init(has_one_core).then(waited).flatten();
+        [thread_cpu_ns() + waited.unwrap_or(0), self.0.computed_ns.get()].map(Nanos)
     }
 
     pub(crate) fn pool(&self) -> &Arc<Pool> {

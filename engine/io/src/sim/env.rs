@@ -418,6 +418,23 @@ impl SimEnv {
         self.now() < self.shard.messages_delayed_until.get()
     }
 
+    /// Makes each batch of a client keep this shard busy for this many nanoseconds.
+    pub fn set_batch_cost(&self, nanos: u64) {
+        self.shard.batch_cost.set(nanos);
+    }
+
+    pub(crate) fn spend_on_batches(&self, count: usize) {
+        let nanos = self.shard.batch_cost.get() * count as u64;
+        if nanos > 0 {
+            self.shard.cpu_time.update(|time| time + nanos);
+            self.shard.stalled_until.update(|until| Nanos(until.max(self.now()).0 + nanos));
+        }
+    }
+
+    pub(crate) fn cpu_time(&self) -> Nanos {
+        Nanos(self.shard.cpu_time.get())
+    }
+
     pub(crate) const fn file_system(&self) -> &Self {
         self
     }

@@ -70,6 +70,9 @@ pub(super) struct SimShard {
     /// None of its tasks runs before this time.
     pub(super) stalled_until: Cell<Nanos>,
     pub(super) messages_delayed_until: Cell<Nanos>,
+    /// What a batch of a client costs, and the sum of these costs. Nanoseconds.
+    pub(super) batch_cost: Cell<u64>,
+    pub(super) cpu_time: Cell<u64>,
 }
 
 impl SimShard {
@@ -82,6 +85,8 @@ impl SimShard {
             shortages: Shortages::default(),
             stalled_until: Cell::default(),
             messages_delayed_until: Cell::default(),
+            batch_cost: Cell::default(),
+            cpu_time: Cell::default(),
         }
     }
 }

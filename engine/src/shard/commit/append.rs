@@ -31,6 +31,10 @@ pub struct QueuedAppend {
 }
 
 impl QueuedAppend {
+    pub(super) const fn partition(&self) -> TopicPartition {
+        self.item.partition
+    }
+
     /// Checks what does not depend on the validation of the batch.
     fn check(
         &self,

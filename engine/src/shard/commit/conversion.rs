@@ -30,6 +30,11 @@ impl Conversions {
         self.queues.is_empty()
     }
 
+    /// Whether an append to this partition waits for a conversion.
+    pub fn has(&self, id: TopicPartition) -> bool {
+        self.queues.contains_key(&id)
+    }
+
     /// The appends that have to wait because the partition converts a batch.
     pub fn queue_mut(&mut self, id: TopicPartition) -> Option<&mut VecDeque<QueuedAppend>> {
         self.queues.get_mut(&id)

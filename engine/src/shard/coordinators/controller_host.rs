@@ -213,6 +213,22 @@ impl Shard {
         self.shard_assignments = assignments;
     }
 
+    /// On shard 0, the number of replicas on each shard.
+    pub(crate) fn replicas_by_shard(&self) -> Vec<usize> {
+        self.shard_assignments.replicas_by_shard()
+    }
+
+    /// Makes shard 0 publish no further update, or ends that.
+    pub(crate) fn hold_metadata(&mut self, is_held: bool, effects: &mut Vec<Effect>) {
+        self.metadata_publisher.set_held(is_held);
+        self.publish_next_update(effects);
+    }
+
+    /// On shard 0, whether all shards have the same metadata.
+    pub(crate) const fn is_metadata_applied(&self) -> bool {
+        self.metadata_publisher.is_idle()
+    }
+
     fn publish_next_update(&mut self, effects: &mut Vec<Effect>) {
         if let Some(update) = self.metadata_publisher.next_update() {
             effects.push(Effect::PublishMetadata(self.shard_assignments.apply(update)));

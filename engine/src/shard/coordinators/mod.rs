@@ -13,7 +13,7 @@ pub use kinds::GroupCoordinators;
 use kinds::{Kind, Runtimes, each_runtime, update_runtimes};
 use millrace_base::inject_fault;
 use millrace_coordinators::coordinator::{
-    Coordinator, CoordinatorRuntime, LoadId, Operation, SendError, SendId, Token,
+    Coordinator, CoordinatorRuntime, LoadId, MovingCoordinator, Operation, SendError, SendId, Token,
 };
 use millrace_coordinators::group::{GroupCall, GroupCoordinator, GroupReply};
 use millrace_coordinators::share::coordinator::ShareCoordinator;
@@ -40,7 +40,36 @@ pub(super) struct Coordinators {
     reads: BTreeMap<TopicPartition, LoadId>,
 }
 
+/// What the runtimes have of a partition that moves to another shard.
+#[derive(Debug)]
+pub(super) struct MovingCoordinators {
+    group: MovingCoordinator<GroupCoordinator>,
+    transaction: MovingCoordinator<TransactionCoordinator>,
+    share: MovingCoordinator<ShareCoordinator>,
+}
+
 impl Coordinators {
+    /// Whether the log of a partition is being read, also for a load that was cancelled.
+    pub fn is_reading(&self, id: TopicPartition) -> bool {
+        self.reads.contains_key(&id)
+    }
+
+    /// Takes the coordinator of a partition away. Calls that wait in it get their replies from the next shard.
+    pub fn take(&mut self, id: TopicPartition) -> MovingCoordinators {
+        let Runtimes { groups, transactions, shares } = &mut self.runtimes;
+        MovingCoordinators {
+            group: groups.take(id),
+            transaction: transactions.take(id),
+            share: shares.take(id),
+        }
+    }
+
+    pub fn adopt(&mut self, id: TopicPartition, moving: MovingCoordinators) {
+        self.runtimes.groups.adopt(id, moving.group);
+        self.runtimes.transactions.adopt(id, moving.transaction);
+        self.runtimes.shares.adopt(id, moving.share);
+    }
+
     /// The partitions that have a coordinator.
     pub fn partitions(&self) -> impl Iterator<Item = TopicPartition> {
         each_runtime!(&self.runtimes, |runtime| runtime.partitions().collect::<Vec<_>>())

@@ -141,8 +141,15 @@ impl Shard {
     fn note_read(&mut self, now: Nanos, id: TopicPartition, result: &Result<ItemRead, ReadError>) {
         if let Some(PartitionState::Open(partition)) = self.partitions.get_mut_unnoticed(&id) {
             partition.last_read = Some(now);
-            if matches!(result, Ok(ItemRead::Done(part)) if part.bytes > 0) {
-                partition.last_cache_hit = Some(now);
+            match result {
+                Ok(ItemRead::Done(part)) if part.bytes > 0 => {
+                    partition.last_cache_hit = Some(now);
+                    partition.work.read(now, part.bytes);
+                }
+                Ok(ItemRead::Disk(_, plan)) => {
+                    partition.work.read(now, plan.bytes_max.min(READ_BYTES_MAX.get()));
+                }
+                _ => {}
             }
         }
     }

@@ -6,6 +6,7 @@ use millrace_formats::types::{NodeId, Offset, ProducerId};
 
 use crate::partition::epochs::EpochEnd;
 use crate::partition::reading::Isolation;
+use crate::shard::call::ReadItem;
 use crate::shard::tiering::RemoteRead;
 
 /// The result of reading one partition.
@@ -71,5 +72,21 @@ impl ReadPart {
             // The next batch did not fit.
             self.bytes.max(bytes_max)
         }
+    }
+}
+
+/// Removes the batches that exceed the limits of a whole response, which several shards have read. Only the first partition with records
+/// may exceed them.
+pub fn enforce_limits<'a>(
+    parts: impl Iterator<Item = (&'a ReadItem, &'a mut ReadPart)>,
+    bytes_max: usize,
+) {
+    let mut left = bytes_max;
+    for (position, (item, part)) in parts.filter(|(_, part)| part.bytes > 0).enumerate() {
+        let limit = left.min(item.bytes_max);
+        if position > 0 && part.bytes > limit {
+            part.truncate(limit, item.offset);
+        }
+        left = left.saturating_sub(part.bytes);
     }
 }

@@ -14,11 +14,11 @@ use std::sync::Arc;
 use millrace_base::limits::{
     CHECKPOINT_INTERVAL_MS_MIN, SEGMENT_CHECKPOINT_INTERVAL_BYTES, SEGMENT_CHECKPOINTS_BYTES_MAX,
 };
-use millrace_formats::types::{LogId, Nanos};
+use millrace_formats::types::{LogId, Nanos, Offset};
 
 use crate::log::offset_checkpoint::LogOffsets;
 use crate::partition::append::Clock;
-use crate::partition::segment_checkpoint;
+use crate::partition::{Partition, segment_checkpoint};
 use crate::shard::controller_host::METADATA_PARTITION;
 use crate::shard::event::{CheckpointFile, Effect, Job, StorageError};
 use crate::shard::{PartitionState, Shard};
@@ -167,21 +167,24 @@ impl Shard {
         let mut entries = self.kept_for_other_shards(&self.checkpointing.recovered);
         for (id, slot) in self.partitions.iter() {
             if let PartitionState::Open(partition) = slot {
-                let log = partition.log_id();
-                // Without flushes, only the metadata are known to be durable.
-                let flushed = match self.settings.fsync || *id == METADATA_PARTITION {
-                    true => partition.offsets.durable(),
-                    false => self.checkpointing.recovered.get(&log).copied().unwrap_or(0),
-                };
-                entries.insert(log, partition.unrecoverable_tail.unwrap_or(flushed));
+                entries.insert(partition.log_id(), self.recovery_point(partition));
             } else {
                 let recovered = self.checkpointing.recovered.range(LogId::generations_of(*id));
                 entries.extend(recovered.map(|(log, point)| (*log, *point)));
             }
         }
-        entries.extend(self.wal_progress());
+        entries.extend(self.departures.recovery_points().chain(self.wal_progress()));
         let file = CheckpointFile::RecoveryPoints;
         effects.push(Effect::Run(Job::WriteCheckpoint { file, entries, is_awaited }));
+    }
+
+    pub(in crate::shard) fn recovery_point<W>(&self, partition: &Partition<W>) -> Offset {
+        // Without flushes, only the metadata are known to be durable.
+        let flushed = match self.settings.fsync || partition.id == METADATA_PARTITION {
+            true => partition.offsets.durable(),
+            false => self.checkpointing.recovered.get(&partition.log_id()).copied().unwrap_or(0),
+        };
+        partition.unrecoverable_tail.unwrap_or(flushed)
     }
 
     /// The recovered offsets that may be only in this shard's file, although another shard of the log directory owns their partitions.

@@ -47,6 +47,14 @@ struct RunningCleaning {
     is_cancelled: bool,
 }
 
+/// What a cleaner knows of a log that moves to another shard.
+#[derive(Debug)]
+pub(in crate::shard) struct CleaningState {
+    clean_offset: Option<Offset>,
+    delete_horizon_ms: Option<TimestampMs>,
+    is_uncleanable: bool,
+}
+
 /// Counters and gauges of a shard's log cleaner.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CleanerStats {
@@ -120,6 +128,22 @@ impl LogCleaner {
         self.has_unsaved_offsets = true;
     }
 
+    pub(in crate::shard) fn state_of(&self, log: LogId) -> CleaningState {
+        CleaningState {
+            clean_offset: self.clean_offsets.get(&log).copied(),
+            delete_horizon_ms: self.delete_horizons.get(&log.partition).copied(),
+            is_uncleanable: self.uncleanable.contains(&log.partition),
+        }
+    }
+
+    pub(in crate::shard) fn adopt(&mut self, log: LogId, state: CleaningState) {
+        if let Some(clean_offset) = state.clean_offset {
+            self.set_clean_offset(log, clean_offset);
+        }
+        self.delete_horizons.extend(state.delete_horizon_ms.map(|at| (log.partition, at)));
+        self.uncleanable.extend(state.is_uncleanable.then_some(log.partition));
+    }
+
     /// Removes what is known of a partition's log. Returns the offset up to which it was clean.
     fn forget(&mut self, id: TopicPartition) -> Option<Offset> {
         if let Some(running) = self.running.as_mut().filter(|running| running.partition == id) {
@@ -188,7 +212,9 @@ impl Shard {
         let (mut filthiest, mut max_ratio) = (None::<(TopicPartition, DirtyLog)>, 0.0_f64);
         for (id, state) in self.partitions.iter() {
             let PartitionState::Open(partition) = state else { continue };
-            let is_busy = self.moves.is_moving(*id) || partition.is_replacing();
+            let is_busy = self.moves.is_moving(*id)
+                || self.departures.is_prepared(*id)
+                || partition.is_replacing();
             if self.cleaner.uncleanable.contains(id) || is_busy {
                 continue;
             }

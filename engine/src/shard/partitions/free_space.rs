@@ -30,9 +30,10 @@ impl Shard {
     pub(in crate::shard) fn follow_free_space(&mut self, bytes: u64, effects: &mut Vec<Effect>) {
         let host = self.log_dirs.first_shard_beside(self.settings.shard);
         let shards = self.log_dirs.guests_of(host, self.settings.shards).count() as u64 + 1;
-        let share = bytes / FREE_SPACE_DIVISOR / shards;
-        self.limit_wal(share);
-        self.limit_preallocation(share, effects);
+        // A shard that sleeps keeps its write-ahead log.
+        self.limit_wal(bytes / FREE_SPACE_DIVISOR / shards);
+        let active = shards.min(self.active_shards as u64);
+        self.limit_preallocation(bytes / FREE_SPACE_DIVISOR / active, effects);
     }
 
     /// Divides this many bytes among the partitions that are being written, and truncates the files that are much further ahead.

@@ -58,9 +58,22 @@ impl LogStarts {
         self.offsets.extract_if(LogId::generations_of(id), |_, _| true).for_each(drop);
     }
 
+    /// The same, and removes them from the file.
+    pub fn remove(&mut self, id: TopicPartition) {
+        if self.offsets.range(LogId::generations_of(id)).next().is_some() {
+            self.forget(id);
+            self.unsaved.insert(id);
+        }
+    }
+
     /// Whether a restart would find the offset of this partition.
     pub fn is_saved(&self, id: TopicPartition) -> bool {
         !self.unsaved.contains(&id) && !self.saving.contains(&id)
+    }
+
+    /// The same for all partitions.
+    pub fn are_saved(&self) -> bool {
+        self.unsaved.is_empty() && self.saving.is_empty()
     }
 
     /// Writes the offsets if any has changed, unless a write is running.

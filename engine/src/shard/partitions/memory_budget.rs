@@ -46,14 +46,19 @@ impl PartitionMemory {
 
     /// A partition was opened.
     pub fn add<W>(&mut self, partition: &Partition<W>) {
-        self.bytes += partition.memory_bytes();
-        self.index_bytes += partition.index_bytes();
-        self.cached.insert(partition.id);
+        self.adopt(partition);
         if !partition.producers.is_empty() {
-            self.producers.set(self.producers.bytes() + partition.producers.memory_bytes());
             self.producers.mark_loaded();
             partition.producers.iter().for_each(|(id, _)| self.known_producers.add(id));
         }
+    }
+
+    /// A partition has come from another shard.
+    pub fn adopt<W>(&mut self, partition: &Partition<W>) {
+        self.bytes += partition.memory_bytes();
+        self.index_bytes += partition.index_bytes();
+        self.cached.insert(partition.id);
+        self.producers.set(self.producers.bytes() + partition.producers.memory_bytes());
     }
 
     /// A partition was closed.

@@ -58,6 +58,7 @@ impl Shard {
         let unassigned = changed().filter(|of| had_replica(of) && !has_replica(of));
         for removed in delta.partitions_deleted().chain(unassigned) {
             self.remove_partition(now, removed, self.evidence_in(&delta, removed.id()), effects);
+            self.forget_departed(removed.id());
             self.log_starts.forget(removed.id());
         }
         let assigned = changed().filter(|of| !had_replica(of) && has_replica(of));

@@ -30,7 +30,10 @@ impl Shard {
 
     /// If indexes exceed their share, thins out the large ones until they take half of it. Reads then skip more records.
     pub(in crate::shard) fn limit_indexes(&mut self) {
-        let bytes_max = self.settings.memory_bytes / INDEX_MEMORY_DIVISOR;
+        let of_broker = self.settings.memory_bytes.saturating_mul(self.settings.shards.into());
+        // An active shard borrows the memory of those that sleep.
+        let own = self.settings.memory_bytes.max(of_broker / 2 / self.active_shards);
+        let bytes_max = own / INDEX_MEMORY_DIVISOR;
         if self.memory.index_bytes <= bytes_max {
             return;
         }

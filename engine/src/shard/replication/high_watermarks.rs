@@ -6,6 +6,7 @@ use millrace_formats::types::{Clock, Generation, LogId, Offset, TopicPartition};
 use millrace_metadata::topics::PartitionImage;
 
 use crate::log::offset_checkpoint::LogOffsets;
+use crate::partition::Partition;
 use crate::shard::event::{CheckpointFile, Effect, Job};
 use crate::shard::{PartitionState, Shard};
 
@@ -60,16 +61,24 @@ impl Shard {
         let mut entries = self.kept_for_other_shards(&self.replication.high_watermarks);
         for (id, state) in self.partitions.iter() {
             if let PartitionState::Open(partition) = state {
-                let image = self.image.topics.partition(*id);
-                if image.is_some_and(|image| image.replicas.len() > 1) {
-                    entries.insert(partition.log_id(), partition.offsets.high_watermark());
-                }
+                entries
+                    .extend(self.replicated_offset(partition).map(|it| (partition.log_id(), it)));
             } else {
                 let known = self.replication.high_watermarks.range(LogId::generations_of(*id));
                 entries.extend(known.map(|(log, offset)| (*log, *offset)));
             }
         }
+        entries.extend(self.departures.high_watermarks());
         entries
+    }
+
+    /// The high watermark of a partition, if it has several replicas.
+    pub(in crate::shard) fn replicated_offset<W>(
+        &self,
+        partition: &Partition<W>,
+    ) -> Option<Offset> {
+        let image = self.image.topics.partition(partition.id)?;
+        (image.replicas.len() > 1).then(|| partition.offsets.high_watermark())
     }
 
     fn write_high_watermarks(&mut self, entries: LogOffsets, effects: &mut Vec<Effect>) {

@@ -180,6 +180,11 @@ impl Replication {
         }
     }
 
+    /// Whether fetched records of this partition wait for memory.
+    pub(super) fn has_deferred(&self, id: TopicPartition) -> bool {
+        self.deferred.iter().any(|queued| queued.item.partition == id)
+    }
+
     /// Whether fetched records wait for memory.
     pub(super) fn is_waiting(&self) -> bool {
         !self.deferred.is_empty()

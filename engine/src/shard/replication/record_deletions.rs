@@ -63,6 +63,10 @@ impl RecordDeletions {
             .unwrap_or(Nanos::NEVER)
     }
 
+    pub(in crate::shard) fn has(&self, id: TopicPartition) -> bool {
+        self.requested.contains_key(&id) || self.followed.iter().any(|it| it.partition == id)
+    }
+
     fn add(&mut self, id: TopicPartition, deletion: PendingDeletion) {
         self.requested.entry(id).or_default().push(deletion);
     }

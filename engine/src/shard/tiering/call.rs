@@ -1,10 +1,9 @@
-//! The calls with which tiered storage works on logs. They are all [`TypedCall`]s of a shard.
+//! The calls with which tiered storage works on logs. They are all calls of a shard.
 
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_base::typed_call::{TypedCall, typed_calls};
 use millrace_formats::types::{Generation, LeaderEpoch, Offset, TimestampMs, TopicPartition};
 use millrace_metadata::topic_config::TopicConfig;
 
@@ -13,42 +12,11 @@ use crate::log::transaction_index::AbortedTransaction;
 use crate::partition::epochs::LeaderEpochs;
 use crate::partition::offsets::LogOffsets;
 use crate::partition::producers::ProducerSnapshotEntry;
-use crate::shard::call::{Call, Reply};
 use crate::shard::event::StorageError;
+use crate::shard::nested_calls::nested_calls;
 
-/// Declares the calls, and lets callers send each of them straight to a shard.
-macro_rules! tiering_calls {
-    ($($Call:ident -> $Reply:ty,)+) => {
-        typed_calls! {
-            /// A call of tiered storage.
-            #[derive(Debug)]
-            pub enum TieringCall;
-            /// The reply to a [`TieringCall`].
-            #[derive(Debug)]
-            pub enum TieringReply;
-            $(#[doc = concat!("See [`", stringify!($Call), "`].")] $Call($Call) -> $Reply,)+
-        }
-
-        $(impl TypedCall<Call> for $Call {
-            type Reply = $Reply;
-
-            fn into_call(self) -> Call {
-                Call::Tiering(Box::new(TieringCall::$Call(self)))
-            }
-
-            fn wrap_reply(reply: $Reply) -> Reply {
-                Reply::Tiering(Box::new(TieringReply::$Call(reply)))
-            }
-
-            fn unwrap_reply(reply: Reply) -> $Reply {
-                let reply = <Box<TieringCall> as TypedCall<Call>>::unwrap_reply(reply);
-                <Self as TypedCall<TieringCall>>::unwrap_reply(*reply)
-            }
-        })+
-    };
-}
-
-tiering_calls! {
+nested_calls! {
+    Tiering(TieringCall) -> TieringReply;
     ListTieredLogs -> Vec<TieredLog>,
     DescribeLog -> Result<Box<TieredLog>, TieredLogError>,
     ExportSegment -> Result<SegmentExport, TieredLogError>,
@@ -59,6 +27,25 @@ tiering_calls! {
     ConfirmUploaded -> Result<(), TieredLogError>,
     RaiseLogStart -> Result<Offset, TieredLogError>,
     FindAborted -> Result<LocalAborted, TieredLogError>,
+}
+
+impl TieringCall {
+    /// The log that the call is about, if it names one.
+    #[must_use]
+    pub const fn partition(&self) -> Option<TopicPartition> {
+        match self {
+            Self::ListTieredLogs(_) => None,
+            Self::DescribeLog(DescribeLog(partition)) => Some(*partition),
+            Self::ExportSegment(ExportSegment { log, .. })
+            | Self::ReadSegment(ReadSegment { log, .. })
+            | Self::MeasureRecords(MeasureRecords { log, .. })
+            | Self::RestoreProducers(RestoreProducers { log, .. })
+            | Self::ContinueRepairedLog(ContinueRepairedLog { log, .. })
+            | Self::ConfirmUploaded(ConfirmUploaded { log, .. })
+            | Self::RaiseLogStart(RaiseLogStart { log, .. })
+            | Self::FindAborted(FindAborted { log, .. }) => Some(log.partition),
+        }
+    }
 }
 
 /// A log as it was when it was described. Calls with an outdated version fail.

@@ -28,6 +28,10 @@ struct SegmentCorruption {
     damaged_in: Option<Arc<Path>>,
 }
 
+/// What is known of the segments of a partition that moves to another shard.
+#[derive(Debug)]
+pub(crate) struct MovingCorruption(Vec<(SegmentKey, SegmentCorruption)>);
+
 /// A segment that has corrupt ranges or no file.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct CorruptSegment {
@@ -156,6 +160,18 @@ impl CorruptRanges {
 
     pub fn clear_segment(&self, dir: &PartitionDir, segment: Offset) {
         self.segments.borrow_mut().remove(&(dir.incarnation, segment));
+    }
+
+    pub(crate) fn take_dir(&self, dir: &PartitionDir) -> MovingCorruption {
+        let all = (dir.incarnation, Offset::MIN)..=(dir.incarnation, Offset::MAX);
+        MovingCorruption(self.segments.borrow_mut().extract_if(all, |_, _| true).collect())
+    }
+
+    pub(crate) fn adopt(&self, dir: &PartitionDir, moving: MovingCorruption) {
+        for ((_, base), known) in moving.0 {
+            self.has_news.update(|has_news| has_news || known.damaged_in.is_some());
+            self.segments.borrow_mut().insert((dir.incarnation, base), known);
+        }
     }
 
     pub fn clear_dir(&self, dir: &PartitionDir) {

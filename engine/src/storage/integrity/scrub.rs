@@ -71,7 +71,7 @@ impl<'a> Scrub<'a> {
 
     fn acquire_dir(&self, path: &Arc<Path>, incarnation: u64) -> Option<DirGuard> {
         let dir = self.storage.0.partition_dirs.acquire(path);
-        (dir.incarnation == incarnation && !dir.is_removed()).then_some(dir)
+        (dir.incarnation == incarnation && !dir.is_removed() && !dir.is_leaving()).then_some(dir)
     }
 
     async fn scrub_segment(
@@ -105,7 +105,7 @@ impl<'a> Scrub<'a> {
         let size =
             file.size().await.map_err(|error| storage_error("read the size of", &path, error))?;
         let (mut at, content_end) = (0, segment.bytes.min(size));
-        while at < content_end && !dir.is_removed() {
+        while at < content_end && !dir.is_removed() && !dir.is_leaving() {
             let chunk = read_chunk(&file, &path, at, content_end).await?;
             at += chunk.len() as u64;
             let wants_more = scanner.feed(&chunk, |batch| {
@@ -119,6 +119,9 @@ impl<'a> Scrub<'a> {
                 break;
             }
             self.throttle(bytes.saturating_mul(1_000) / self.bytes_per_second).await;
+        }
+        if dir.is_leaving() {
+            return Ok(());
         }
         // If segments were replaced meanwhile, the index files may be those of another segment than the log.
         let _access = dir.sealed_files.share().await;

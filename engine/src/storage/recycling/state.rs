@@ -44,6 +44,17 @@ pub struct Recycling {
     pub(super) is_watched: Cell<bool>,
 }
 
+/// What is known of the old bytes of a partition that moves to another shard.
+#[derive(Debug)]
+pub(crate) struct MovingRecycling {
+    key: Option<MarkKey>,
+    begun: VecDeque<Nanos>,
+    idle_from: Nanos,
+    spares: BTreeMap<Offset, MarkedFile>,
+    marked: BTreeMap<Offset, MarkedFile>,
+    last_overwritten: Option<Offset>,
+}
+
 impl Default for Recycling {
     fn default() -> Self {
         Self {
@@ -102,6 +113,31 @@ impl Recycling {
 
     pub(crate) fn forget_mark(&self, base: Offset) {
         self.marked.borrow_mut().remove(&base);
+    }
+
+    /// Leaves all files to another shard.
+    pub(crate) fn take(&self) -> MovingRecycling {
+        MovingRecycling {
+            key: self.key.take(),
+            begun: self.begun.take(),
+            idle_from: self.idle_from.get(),
+            spares: self.spares.take(),
+            marked: self.marked.take(),
+            last_overwritten: self.last_overwritten.take(),
+        }
+    }
+
+    /// Returns whether there are old bytes.
+    pub(crate) fn adopt(&self, moving: MovingRecycling) -> bool {
+        let MovingRecycling { key, begun, idle_from, spares, marked, last_overwritten } = moving;
+        let has_old_bytes = !(spares.is_empty() && marked.is_empty());
+        self.key.set(key);
+        self.begun.replace(begun);
+        self.idle_from.set(idle_from);
+        self.spares.replace(spares);
+        self.marked.replace(marked);
+        self.last_overwritten.set(last_overwritten);
+        has_old_bytes
     }
 
     /// Leaves all files to the recovery that follows.

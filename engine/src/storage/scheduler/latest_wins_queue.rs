@@ -10,6 +10,8 @@ use crate::storage::scheduler::semaphore::Semaphore;
 pub struct LatestWinsQueue {
     semaphore: Semaphore,
     latest: Cell<u64>,
+    /// The sequence number of the last write that has reported its success.
+    written: Cell<u64>,
 }
 
 /// A write in the queue.
@@ -20,7 +22,7 @@ pub struct QueuedWrite {
 
 impl Default for LatestWinsQueue {
     fn default() -> Self {
-        Self { semaphore: Semaphore::new(1), latest: Cell::new(0) }
+        Self { semaphore: Semaphore::new(1), latest: Cell::new(0), written: Cell::new(0) }
     }
 }
 
@@ -41,6 +43,15 @@ impl LatestWinsQueue {
     pub async fn acquire(&self, write: QueuedWrite) -> Option<Permit> {
         let permit = write.acquire.await;
         (self.latest.get() == write.sequence).then_some(permit)
+    }
+
+    /// The sequence numbers of the last write that was queued, and of the last one that has succeeded.
+    pub fn progress(&self) -> (u64, u64) {
+        (self.latest.get(), self.written.get())
+    }
+
+    pub fn note_written(&self, sequence: u64) {
+        self.written.set(sequence);
     }
 
     /// Queues the write with this sequence number again. It does not become the latest by that.

@@ -23,6 +23,7 @@ use crate::storage::scheduler::latest_wins_queue::LatestWinsQueue;
 use crate::storage::scheduler::semaphore::Semaphore;
 use crate::storage::sealed_files::SealedFiles;
 use crate::storage::transaction_indexes::TransactionIndexes;
+use crate::storage::write::delete::DelayedRemoval;
 
 /// One incarnation of a partition's directory.
 #[derive(Debug)]
@@ -51,7 +52,12 @@ pub struct PartitionDir {
     /// The same for the one segment that the scrub reads.
     pub scrubbed: Cell<Option<Offset>>,
     pub recycling: Recycling,
+    /// Deleted segments whose files wait for their removal, by the base offset of the first.
+    pub delayed_removals: RefCell<BTreeMap<Offset, DelayedRemoval>>,
     guards: Cell<usize>,
+    /// Those of the guards whose jobs remove old bytes, which can take long.
+    slow_guards: Cell<usize>,
+    is_leaving: Cell<bool>,
     is_removed: Cell<bool>,
     is_name_free: Cell<bool>,
     /// The incarnation before this one, until it has released the name.
@@ -69,6 +75,23 @@ impl PartitionDir {
     /// Whether a job may be reading a deleted segment, whose file must then stay unchanged.
     pub fn may_be_read(&self, base: Offset) -> bool {
         Rc::strong_count(&self.long_reads) > 1 || self.scrubbed.get() == Some(base)
+    }
+
+    /// Whether the partition is about to move to another shard, so that work which takes long must not continue here.
+    pub fn is_leaving(&self) -> bool {
+        self.is_leaving.get()
+    }
+
+    pub fn set_leaving(&self, is_leaving: bool) {
+        self.is_leaving.set(is_leaving);
+        self.wake();
+    }
+
+    /// Whether a job is running that can take long.
+    pub fn has_slow_jobs(&self) -> bool {
+        self.slow_guards.get() > 0
+            || Rc::strong_count(&self.long_reads) > 1
+            || self.scrubbed.get().is_some()
     }
 
     fn wake(&self) {
@@ -100,20 +123,34 @@ impl PartitionDir {
 
 /// Keeps an incarnation of a directory from being removed.
 #[derive(Debug)]
-pub struct DirGuard(Rc<PartitionDir>);
+pub struct DirGuard {
+    dir: Rc<PartitionDir>,
+    is_slow: bool,
+}
 
 impl DirGuard {
-    /// Lets the directory be removed during a wait. Returns the guard again unless that has begun.
+    /// Lets the directory be removed or moved to another shard during a wait. Returns a guard for slow work unless that has begun.
     pub async fn release_during(self, wait: impl Future<Output = ()>) -> Option<Self> {
-        let dir = Rc::clone(&self.0);
+        let dir = Rc::clone(&self.dir);
         drop(self);
         wait.await;
-        (!dir.is_removed()).then(|| Self::new(dir))
+        dir.wait_until(|dir| !dir.is_leaving() || dir.is_removed()).await;
+        (!dir.is_removed()).then(|| Self::of(dir, true))
+    }
+
+    /// Whether no job has a guard.
+    pub fn is_only_guard(&self) -> bool {
+        self.guards.get() == 1
     }
 
     fn new(dir: Rc<PartitionDir>) -> Self {
+        Self::of(dir, false)
+    }
+
+    fn of(dir: Rc<PartitionDir>, is_slow: bool) -> Self {
         dir.guards.update(|count| count + 1);
-        Self(dir)
+        dir.slow_guards.update(|count| count + usize::from(is_slow));
+        Self { dir, is_slow }
     }
 }
 
@@ -121,22 +158,23 @@ impl std::ops::Deref for DirGuard {
     type Target = PartitionDir;
 
     fn deref(&self) -> &PartitionDir {
-        &self.0
+        &self.dir
     }
 }
 
 impl Clone for DirGuard {
     fn clone(&self) -> Self {
-        Self::new(Rc::clone(&self.0))
+        Self::of(Rc::clone(&self.dir), self.is_slow)
     }
 }
 
 impl Drop for DirGuard {
     fn drop(&mut self) {
-        let remaining = self.0.guards.get() - 1;
-        self.0.guards.set(remaining);
+        self.slow_guards.update(|count| count - usize::from(self.is_slow));
+        let remaining = self.guards.get() - 1;
+        self.guards.set(remaining);
         if remaining == 0 {
-            self.0.wake();
+            self.wake();
         }
     }
 }
@@ -207,7 +245,10 @@ impl DirTable {
             scrubbed: Cell::default(),
             segment_names: Semaphore::new(1),
             recycling: Recycling::default(),
+            delayed_removals: RefCell::default(),
             guards: Cell::new(0),
+            slow_guards: Cell::new(0),
+            is_leaving: Cell::new(false),
             is_removed: Cell::new(false),
             is_name_free: Cell::new(false),
             previous: RefCell::new(previous),

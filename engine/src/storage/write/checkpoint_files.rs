@@ -111,9 +111,8 @@ pub(crate) async fn write_offsets(
     queued: QueuedWrite,
     entries: &LogOffsets,
 ) -> Result<bool, StorageError> {
-    let Some(_permit) = storage.0.checkpoint_writers.for_file(file).acquire(queued).await else {
-        return Ok(false);
-    };
+    let (queue, sequence) = (storage.0.checkpoint_writers.for_file(file), queued.sequence);
+    let Some(_permit) = queue.acquire(queued).await else { return Ok(false) };
     let _running = storage.begin_write(WriteKind::Background);
     let settings = storage.settings();
     let path = settings.log_dir.join(offsets_file_name(file, settings.shard));
@@ -131,6 +130,7 @@ pub(crate) async fn write_offsets(
     } else {
         replace_file(storage, &path, Bytes::from(format_checkpoint(entries))).await?;
     }
+    queue.note_written(sequence);
     Ok(true)
 }
 

@@ -23,7 +23,7 @@ use crate::storage::largest_timestamp::LargestTimestamp;
 use crate::storage::limits::REMOVAL_WAIT_MS_MAX;
 use crate::storage::none_if_missing;
 use crate::storage::scheduler::partition_dirs::DirGuard;
-use crate::storage::scheduler::partition_dirs::DirRemoval;
+use crate::storage::scheduler::partition_dirs::{DirRemoval, PartitionDir};
 use crate::storage::scheduler::run_jobs::RunningJobGuard;
 use crate::storage::scheduler::semaphore::Acquire;
 use crate::storage::storage_error;
@@ -34,6 +34,17 @@ use crate::storage::write::shared_flush::Flushes;
 const SNAPSHOT_WAIT_MS_MAX: u64 = 30_000;
 /// How long it then waits for the space of the deleted segment, which some file systems free late.
 const FREED_SPACE_WAIT_MS_MAX: u64 = 5_000;
+
+/// Segments that have left their log.
+#[derive(Debug)]
+pub struct DelayedRemoval {
+    /// Their base offsets.
+    segments: Vec<Offset>,
+    /// Their files.
+    renamed: Vec<PathBuf>,
+    at: Nanos,
+    recycle_ms: u64,
+}
 
 /// Deletes segments from the start of a log.
 pub(crate) async fn delete_segments(
@@ -50,7 +61,7 @@ pub(crate) async fn delete_segments(
     }
     // Their seals write the snapshots that preserve their producers, and earlier reads need their indexes.
     wait_for_earlier_jobs(storage, &dir).await;
-    let mut renamed = match rename_segments(storage, &dir, segments).await {
+    let renamed = match rename_segments(storage, &dir, segments).await {
         Ok(Some(renamed)) => renamed,
         Err(failure) if !dir.is_removed() => return Err(failure),
         _ => return Ok(()),
@@ -59,17 +70,36 @@ pub(crate) async fn delete_segments(
     drop(permit);
     // While it only waits, the job must not delay a shutdown or the removal of the directory.
     drop(running);
+    let segments = Vec::from_iter(segments.iter().map(|segment| segment.base_offset));
+    let Some(&first) = segments.first() else { return Ok(()) };
+    dir.delayed_removals
+        .borrow_mut()
+        .insert(first, DelayedRemoval { segments, renamed, at, recycle_ms });
+    remove_when_due(storage, dir, first).await
+}
+
+/// Removes or recycles the files of one of the delayed removals of a directory.
+pub(crate) async fn remove_when_due(
+    storage: &Storage,
+    dir: DirGuard,
+    first: Offset,
+) -> Result<(), StorageError> {
+    let Some(at) = dir.delayed_removals.borrow().get(&first).map(|it| it.at) else { return Ok(()) };
     let delay = storage.0.disk_pressure.delay_deletion(storage.env(), at);
-    // Otherwise, opening the directory again removes the files.
+    // Otherwise the next shard of the partition removes the files, or opening the directory again does.
     let Some(dir) = dir.release_during(delay).await else { return Ok(()) };
-    for segment in segments {
-        storage.0.open_files.evict_segment(&dir, segment.base_offset);
+    let removal = dir.delayed_removals.borrow_mut().remove(&first);
+    let Some(DelayedRemoval { segments, mut renamed, recycle_ms, .. }) = removal else {
+        return Ok(());
+    };
+    for base in &segments {
+        storage.0.open_files.evict_segment(&dir, *base);
     }
     // What was read from a truncated file would look corrupt.
     let is_unused = wait_for_earlier_jobs(storage, &dir).await;
-    let is_read = !is_unused || segments.iter().any(|segment| dir.may_be_read(segment.base_offset));
-    for segment in segments.iter().filter(|_| is_unused) {
-        if let Some(spare) = storage.keep_as_spare(&dir, segment.base_offset, recycle_ms).await {
+    let is_read = !is_unused || segments.iter().any(|base| dir.may_be_read(*base));
+    for base in segments.into_iter().filter(|_| is_unused) {
+        if let Some(spare) = storage.keep_as_spare(&dir, base, recycle_ms).await {
             renamed.retain(|path| *path != spare);
         }
     }
@@ -318,7 +348,11 @@ impl Storage {
     /// Waits for the jobs of a directory that is being removed or reopened, and forgets what was cached of it.
     pub(crate) async fn end_incarnation(&self, removal: &DirRemoval) {
         removal.wait_for_guards().await;
-        let dir = removal.dir();
+        self.forget_dir(removal.dir());
+    }
+
+    /// Forgets what was cached of a directory that no job uses.
+    pub(crate) fn forget_dir(&self, dir: &PartitionDir) {
         self.0.open_files.evict_dir(dir);
         self.0.index_cache.evict_dir(dir);
         self.0.corrupt_ranges.clear_dir(dir);

@@ -94,7 +94,6 @@ pub(super) async fn handle(
         Ok(session_id) => session_id,
         Err(error) => return (error_response(error), None),
     };
-    meta.peer.better_shard.set(subscription.better_shard(&ctx.client, now));
     subscription.next_request = Some((session_id, context.next_epoch()));
     meta.peer.follower.replace(Some(subscription).filter(|_| session_id != 0));
     let mut response = FetchResponse { session_id, has_backlog, ..FetchResponse::default() };

@@ -76,9 +76,11 @@ fn assignments(
         true => 0,
         false => producer_id_mask(&runner.source_id, &broker.cluster_id),
     };
-    let connections = settings.fetchers.div_ceil(broker.client.shards().into());
     let mut wanted = BTreeMap::<ShardId, Assignments>::new();
     let led = led::partitions(broker, &image, &runner.name);
+    let shards =
+        BTreeSet::from_iter(led.iter().map(|it| image.owners.shard_of(it.id))).len().max(1) as u64;
+    let connections = settings.fetchers.div_ceil(shards);
     for partitions in led.chunk_by(|a, b| a.id.topic_id == b.id.topic_id) {
         let link = partitions[0].link;
         if !view.topics.contains_key(link.name) {
@@ -106,7 +108,7 @@ fn assignments(
                 cleaned_ms: link.cleaned_ms(),
             };
             // A shard has about every nth partition of a topic.
-            let turn = u64::from(index.unsigned_abs()) / u64::from(broker.client.shards());
+            let turn = u64::from(index.unsigned_abs()) / shards;
             let fetcher = (
                 address.host.clone(),
                 address.port,

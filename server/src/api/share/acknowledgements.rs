@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use millrace_coordinators::share::config::DeliveryRules;
 use millrace_coordinators::share::partition::{AcknowledgeError, Acknowledgement, Verdict};
-use millrace_formats::types::TopicPartition;
+use millrace_formats::types::{ShardId, TopicPartition};
 
 use super::hosted::{check_current, rules_of, settle};
 use super::persistence::Stored;
@@ -60,18 +60,7 @@ impl Acknowledgements {
                 (_, Err(error)) => drop(results.insert(id, error.into())),
             }
         }
-        let shards = by_shard.into_iter().map(|(shard, items)| {
-            let member = Arc::clone(member);
-            on_shard(broker, shard, move |broker| {
-                let rules = rules_of(&broker, member.group());
-                await_stored(
-                    items
-                        .iter()
-                        .map(|(id, all)| (*id, apply(&broker, &member, &rules, *id, all)))
-                        .collect(),
-                )
-            })
-        });
+        let shards = by_shard.into_iter().map(|(shard, items)| send(broker, shard, member, items));
         Self { results, shards: shards.collect() }
     }
 
@@ -82,6 +71,38 @@ impl Acknowledgements {
         }
         self.results
     }
+}
+
+/// Those for a partition that is moving wait for that, and follow it.
+fn send(
+    broker: &Rc<Broker>,
+    shard: ShardId,
+    member: &Arc<Member>,
+    mut items: Vec<(TopicPartition, Vec<Acknowledgement>)>,
+) -> Started<Results> {
+    let member = Arc::clone(member);
+    on_shard(broker, shard, move |broker| {
+        let is_moving =
+            |id| broker.share.holds.contains(id) || broker.client.moved_to(id).is_some();
+        let moving = Vec::from_iter(items.extract_if(.., |(id, _)| is_moving(*id)));
+        let rules = rules_of(&broker, member.group());
+        let applied = items
+            .iter()
+            .map(|(id, all)| (*id, apply(&broker, &member, &rules, *id, all)))
+            .collect();
+        async move {
+            let mut followed = Vec::new();
+            for (id, all) in moving {
+                broker.share.holds.ended(id).await;
+                followed.push(send(&broker, broker.client.owner(id), &member, vec![(id, all)]));
+            }
+            let mut results = await_stored(applied).await;
+            for later in followed {
+                results.extend(later.await);
+            }
+            results
+        }
+    })
 }
 
 fn parse(

@@ -10,11 +10,11 @@ use millrace_tiering::read::RemoteFetch;
 
 use super::hosted::{self, Hosted, RETRY_MS, rules_of, settle};
 use super::minimum::Minimum;
-use super::route::Partitions;
+use super::route::{Partitions, locate};
 use super::sessions::Member;
 use super::waiting::{self, Place, Visit};
 use super::{downloads, last_delivery};
-use crate::api::Broker;
+use crate::api::{Broker, tell_shard};
 use crate::error_mapping::ToErrorCode;
 use crate::fetch_reader::stalled_disks::is_stalled;
 use crate::protocol::ErrorCode;
@@ -71,6 +71,11 @@ impl Drop for Turn<'_> {
 pub(super) fn attach(broker: &Rc<Broker>, group: &Arc<str>, partitions: &[TopicPartition]) {
     let now = broker.client.env().now();
     for &id in partitions {
+        if let Some(shard) = broker.client.moved_to(id) {
+            let group = Arc::clone(group);
+            tell_shard(broker, shard, move |broker| attach(broker, &group, &[id]));
+            continue;
+        }
         // The cause of a failed load may be gone.
         let has_failed =
             |it: &Rc<Hosted>| it.pause.get().is_some() && it.records.borrow().is_none();
@@ -97,12 +102,12 @@ pub(super) async fn count(
         partitions.iter().filter_map(|id| broker.share.partitions.get(member.group(), *id))
     {
         if waiting::available_bytes(&broker, &hosted).is_none()
-            && let Some(offset) = broker.share.waits.readable_offset(&hosted)
+            && let Some(offset) = waiting::readable_offset(&broker, &hosted)
         {
             let (bytes, part) =
                 measure(&broker, &hosted, (offset, isolation), minimum.bytes).await?;
             // Another member may have taken the records meanwhile.
-            if broker.share.waits.readable_offset(&hosted) == Some(offset) {
+            if waiting::readable_offset(&broker, &hosted) == Some(offset) {
                 hosted.waiting.note_position(offset, bytes, &part);
                 settle(&broker, &hosted);
             }
@@ -168,13 +173,20 @@ pub(super) async fn acquire(
         }
         let hosted = match hosted::host(&broker, member.group(), id, started) {
             Ok(hosted) => hosted,
+            // The member gets no place here, and asks the new shard.
+            Err(_)
+                if broker.client.moved_to(id).is_some()
+                    && locate(&broker, &broker.image(), id).is_ok() =>
+            {
+                continue;
+            }
             Err(error) => {
                 result.errors.push((id, error));
                 continue;
             }
         };
         hosted.with(|records| records.rules.clone_from(&rules));
-        if let Some(offset) = broker.share.waits.readable_offset(&hosted) {
+        if let Some(offset) = waiting::readable_offset(&broker, &hosted) {
             let epoch = hosted.leader_epoch.get();
             let read = read(&broker, &hosted, (offset, isolation), &result).await;
             let failure = match read {

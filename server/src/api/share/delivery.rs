@@ -1,12 +1,13 @@
 //! Collects the records of a share fetch from the shards of its partitions, and waits for them if there are none.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
 use millrace_coordinators::share::partition::{Acquired, Demand};
 use millrace_formats::types::{Nanos, ShardId, TopicId, TopicPartition};
 use millrace_io::event::{race, yield_now};
+use millrace_metadata::owners::LastMove;
 
 use super::acquisition::{self, Acquisition};
 use super::downloads::takes_turns;
@@ -49,6 +50,8 @@ pub(in crate::api) struct Delivery<'a> {
     places: Places,
     /// The partitions without an error. Their shards are asked in this order.
     shards: Vec<(ShardId, Partitions)>,
+    /// The last move that `shards` shows.
+    last_move: LastMove,
     first: Option<TopicPartition>,
     pub errors: BTreeMap<TopicPartition, ErrorCode>,
 }
@@ -73,6 +76,7 @@ impl<'a> Delivery<'a> {
             places: Places::default(),
             member,
             shards,
+            last_move: route.version.last_move,
             first: None,
             errors,
         };
@@ -109,6 +113,20 @@ impl<'a> Delivery<'a> {
         self.first = Some(first);
     }
 
+    /// Follows the partitions that have moved to other shards.
+    fn regroup(&mut self) {
+        let client = &self.broker.client;
+        if std::mem::replace(&mut self.last_move, client.last_move()) == self.last_move {
+            return;
+        }
+        let mut by_shard = BTreeMap::<_, BTreeSet<_>>::new();
+        for id in self.shards.iter().flat_map(|(_, ids)| ids.iter()) {
+            by_shard.entry(client.owner(*id)).or_default().insert(*id);
+        }
+        self.shards =
+            by_shard.into_iter().map(|(shard, ids)| (shard, ids.into_iter().collect())).collect();
+    }
+
     fn exclude(&mut self, errors: impl IntoIterator<Item = (TopicPartition, ErrorCode)>) {
         self.errors.extend(errors);
         self.shards.retain_mut(|(_, ids)| {
@@ -134,6 +152,7 @@ impl<'a> Delivery<'a> {
             if let Some(records) = self.pass_gate(fetch, limits, memory).await {
                 return records;
             }
+            self.regroup();
             self.places.refresh(self.broker, (self.member, limits.bytes_min), &self.shards);
             let is_due = env.now() >= limits.deadline || self.has_minimum().await;
             let records =

@@ -9,15 +9,15 @@ use millrace_coordinators::share::config::DeliveryRules;
 use millrace_coordinators::share::partition::{DeliveryStats, Holder, SharePartition};
 use millrace_coordinators::share::state::ShareKey;
 use millrace_engine::shard::call::ReadItem;
-use millrace_formats::types::{LeaderEpoch, Nanos, Offset, TopicId, TopicPartition};
+use millrace_formats::types::{LeaderEpoch, Nanos, Offset, ShardId, TopicId, TopicPartition};
 use millrace_io::event::{Event, race};
 
 use super::downloads::DownloadTurn;
 use super::last_delivery::{Offers, end_offers};
-use super::persistence::{self, Persistence};
+use super::persistence::{self, Confirmation, Persistence};
 use super::route::locate;
 use super::waiting::{self, WaitingFetches};
-use crate::api::Broker;
+use crate::api::{Broker, tell_shard};
 use crate::protocol::ErrorCode;
 
 /// A share partition that has nothing left to do is unloaded after this time without a fetch.
@@ -51,7 +51,23 @@ pub(super) struct Hosted {
     timer_changed: Event,
 }
 
+/// A share partition whose log moves to another shard.
+pub(super) struct MovingSharePartition {
+    key: ShareKey,
+    leader_epoch: LeaderEpoch,
+    partition_epoch: i32,
+    records: Option<SharePartition>,
+    confirmation: Confirmation,
+    pause: Option<(Nanos, ErrorCode)>,
+    idle_at: Nanos,
+}
+
 impl Hosted {
+    /// Whether no task is working on it.
+    pub fn is_at_rest(&self) -> bool {
+        !self.is_reading.get() && self.persistence.is_at_rest() && self.offers.are_over()
+    }
+
     /// Uses the state of the records, if it is loaded. [`settle`] must follow any change.
     pub fn with<T>(&self, access: impl FnOnce(&mut SharePartition) -> T) -> Option<T> {
         self.records.borrow_mut().as_mut().map(access)
@@ -193,18 +209,57 @@ pub(super) fn host(
         return Ok(hosted);
     }
     let (leader_epoch, partition_epoch) = own_epochs(broker, id)?;
+    let key = ShareKey { group: Arc::clone(group), partition: id };
+    let (records, confirmation, pause) = Default::default();
+    let new = MovingSharePartition {
+        key,
+        leader_epoch,
+        partition_epoch,
+        records,
+        confirmation,
+        pause,
+        idle_at,
+    };
+    Ok(start(broker, new))
+}
+
+/// Gives up a share partition that is at rest.
+pub(super) fn take(broker: &Broker, hosted: &Hosted) -> MovingSharePartition {
+    let moving = MovingSharePartition {
+        key: hosted.key.clone(),
+        leader_epoch: hosted.leader_epoch.get(),
+        partition_epoch: hosted.partition_epoch.get(),
+        records: hosted.records.take(),
+        confirmation: hosted.persistence.confirmation(),
+        pause: hosted.pause.get(),
+        idle_at: hosted.idle_at.get(),
+    };
+    unload(broker, hosted);
+    moving
+}
+
+/// Continues with a share partition of another shard.
+pub(super) fn adopt(broker: &Rc<Broker>, moving: MovingSharePartition) {
+    if let Some(outdated) = broker.share.partitions.get(&moving.key.group, moving.key.partition) {
+        unload(broker, &outdated);
+    }
+    start(broker, moving);
+}
+
+fn start(broker: &Rc<Broker>, state: MovingSharePartition) -> Rc<Hosted> {
+    let idle_at = state.idle_at;
     let hosted = Rc::new(Hosted {
-        key: ShareKey { group: Arc::clone(group), partition: id },
-        leader_epoch: Cell::new(leader_epoch),
-        partition_epoch: Cell::new(partition_epoch),
-        records: RefCell::default(),
-        persistence: Persistence::default(),
+        key: state.key,
+        leader_epoch: Cell::new(state.leader_epoch),
+        partition_epoch: Cell::new(state.partition_epoch),
+        records: RefCell::new(state.records),
+        persistence: Persistence::new(state.confirmation),
         waiting: WaitingFetches::default(),
         offers: Offers::default(),
         is_reading: Cell::new(false),
         download_turn: Cell::default(),
         record_bytes: Cell::new(0),
-        pause: Cell::new(None),
+        pause: Cell::new(state.pause),
         is_unloaded: Cell::new(false),
         idle_at: Cell::new(idle_at),
         timer_deadline: Cell::new(idle_at),
@@ -213,7 +268,7 @@ pub(super) fn host(
     broker.share.partitions.insert(&hosted);
     broker.client.env().spawn(run_timer(Rc::clone(broker), Rc::clone(&hosted)));
     settle(broker, &hosted);
-    Ok(hosted)
+    hosted
 }
 
 /// Forgets a share partition with its locks. The next fetch loads it again.
@@ -241,8 +296,19 @@ pub(super) fn settle(broker: &Rc<Broker>, hosted: &Rc<Hosted>) {
     hosted.wake_by(hosted.pause.get().map_or(Nanos::NEVER, |(until, _)| until));
 }
 
-/// Releases the records of a member on this shard.
-pub(super) fn release(broker: &Rc<Broker>, group: &Arc<str>, holder: Holder) {
+/// Releases the records of a member on a shard, and on the one to which that is moving partitions.
+pub(super) fn release_on(broker: &Rc<Broker>, shard: ShardId, group: &Arc<str>, holder: Holder) {
+    let (group, known) = (Arc::clone(group), broker.client.last_move());
+    tell_shard(broker, shard, move |broker| {
+        release(broker, &group, holder);
+        let last = broker.client.last_move();
+        if last.number > known.number {
+            release_on(broker, last.to, &group, holder);
+        }
+    });
+}
+
+fn release(broker: &Rc<Broker>, group: &Arc<str>, holder: Holder) {
     waiting::forget(broker, holder);
     let (now, rules) = (broker.client.env().now(), rules_of(broker, group));
     for hosted in broker.share.partitions.of_group(group) {

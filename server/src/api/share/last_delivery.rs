@@ -42,11 +42,19 @@ struct Offer {
 
 /// The last deliveries of one share partition that are being prepared or made.
 #[derive(Default)]
-pub(super) struct Offers(RefCell<Vec<Rc<Offer>>>);
+pub(super) struct Offers {
+    open: RefCell<Vec<Rc<Offer>>>,
+    tasks: Cell<usize>,
+}
 
 impl Offers {
+    /// Whether the task of each one has withdrawn it.
+    pub fn are_over(&self) -> bool {
+        self.tasks.get() == 0
+    }
+
     fn due_to(&self, member: &Arc<Member>) -> Option<Rc<Offer>> {
-        let all = self.0.borrow();
+        let all = self.open.borrow();
         all.iter()
             .find(|it| Arc::ptr_eq(&it.member, member) && it.stage.get() == Stage::Due)
             .cloned()
@@ -66,7 +74,7 @@ pub(super) fn end_offers(broker: &Broker, hosted: &Hosted) {
         });
         lasts != Some(true)
     };
-    hosted.offers.0.borrow_mut().extract_if(.., is_over).for_each(|offer| offer.ended.raise());
+    hosted.offers.open.borrow_mut().extract_if(.., is_over).for_each(|offer| offer.ended.raise());
 }
 
 /// Prepares the delivery of a record that a fetch was offered.
@@ -85,7 +93,8 @@ pub(super) fn start(
         ended: Event::default(),
     });
     member.gate.begin_offer();
-    hosted.offers.0.borrow_mut().push(Rc::clone(&offer));
+    hosted.offers.open.borrow_mut().push(Rc::clone(&offer));
+    hosted.offers.tasks.update(|tasks| tasks + 1);
     env.spawn(run(Rc::clone(broker), Rc::clone(hosted), offer));
 }
 
@@ -97,9 +106,10 @@ async fn run(broker: Rc<Broker>, hosted: Rc<Hosted>, offer: Rc<Offer>) {
     if has_begun {
         race(offer.ended.wait(), keep_paused(&broker, &hosted, &offer, &mut brokers)).await;
     }
-    hosted.offers.0.borrow_mut().retain(|it| !Rc::ptr_eq(it, &offer));
+    hosted.offers.open.borrow_mut().retain(|it| !Rc::ptr_eq(it, &offer));
     hosted.with(|records| records.withdraw_offer(env.now(), offer.offset));
     settle(&broker, &hosted);
+    hosted.offers.tasks.update(|tasks| tasks - 1);
     member.gate.end_offer();
     member.wake(&broker, None);
     if has_begun {

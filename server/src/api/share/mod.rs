@@ -13,6 +13,7 @@ mod downloads;
 mod gate;
 #[cfg(test)]
 mod group_tests;
+pub(super) mod handover;
 mod hosted;
 mod last_delivery;
 pub(super) mod log_ends;
@@ -44,6 +45,7 @@ pub(crate) struct ShareGroups {
     refusals: capacity::Refusals,
     notices: notices::NoticeQueues,
     partitions: hosted::HostedPartitions,
+    holds: handover::Holds,
     waits: waiting::Waits,
     state_reads: persistence::StateReads,
     state: state_store::StateRequests,

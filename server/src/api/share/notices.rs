@@ -21,7 +21,6 @@ use super::state_requests::StateLayout;
 use crate::api::api_error::ApiError;
 use crate::api::authorization::{Operation, Resource};
 use crate::api::epoch_groups::is_share_member_id;
-use crate::api::other_shards::on_shard;
 use crate::api::{Broker, RequestContext};
 use crate::cluster::request_queue::RequestQueues;
 use crate::fanout;
@@ -189,8 +188,7 @@ async fn receive(broker: &Rc<Broker>, key: ShareKey, notice: &Notice) -> Result<
         }
         RESUME => pauses::end(broker, pause()?),
         STATE_CHANGED if broker.image().topics.partition(key.partition).is_some() => {
-            let shard = broker.client.owner(key.partition);
-            on_shard(broker, shard, move |broker| persistence::discard(broker, key)).await;
+            persistence::discard(broker, key).await;
         }
         _ => return Err(ErrorCode::InvalidRequest),
     }

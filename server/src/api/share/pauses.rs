@@ -52,7 +52,7 @@ fn insert(broker: &Broker, pause: &Pause, now: Nanos) {
 }
 
 fn tell_member(broker: &Broker, session: &SessionKey) {
-    if let Some((member, _)) = broker.share.sessions.find(session) {
+    if let Some((member, _)) = broker.share.sessions.find(broker, session) {
         member.gate.pause_until(broker.share.pauses.end_of(session));
         member.wake(broker, None);
     }
@@ -90,7 +90,7 @@ pub(super) async fn extend(broker: &Rc<Broker>, pause: Pause) -> bool {
 
 /// A shard looks at the gate and acquires in one step, so a paused member that has no records there gets none later.
 async fn is_occupied(broker: &Rc<Broker>, session: &SessionKey) -> bool {
-    let Some((member, shards)) = broker.share.sessions.find(session) else { return false };
+    let Some((member, shards)) = broker.share.sessions.find(broker, session) else { return false };
     let answers = shards.into_iter().map(|shard| {
         let member = Arc::clone(&member);
         on_shard(broker, shard, move |broker| {

@@ -15,6 +15,7 @@ use super::hosted::{Hosted, RETRY_MS, check_current, rules_of, settle, unload};
 use super::waiting::{self, isolation};
 use super::{dead_letters, state_store};
 use crate::api::Broker;
+use crate::api::other_shards::{Started, on_shard};
 use crate::protocol::ErrorCode;
 use crate::remote_reads;
 
@@ -47,6 +48,16 @@ pub(super) struct Persistence {
     waiters: RefCell<Vec<(Revision, Stored)>>,
 }
 
+/// The fields of a [`Persistence`] at rest.
+#[derive(Default)]
+pub(super) struct Confirmation {
+    is_confirmed: bool,
+    has_failed: bool,
+    epoch: LeaderEpoch,
+    trusted_until: Nanos,
+    lost_from: Option<Offset>,
+}
+
 /// The reads of stored states on one shard.
 #[derive(Default)]
 pub(super) struct StateReads {
@@ -57,6 +68,33 @@ pub(super) struct StateReads {
 }
 
 impl Persistence {
+    pub fn new(known: Confirmation) -> Self {
+        Self {
+            is_confirmed: known.is_confirmed.into(),
+            has_failed: known.has_failed.into(),
+            epoch: known.epoch.into(),
+            trusted_until: known.trusted_until.into(),
+            lost_from: known.lost_from.into(),
+            ..Self::default()
+        }
+    }
+
+    pub fn confirmation(&self) -> Confirmation {
+        Confirmation {
+            is_confirmed: self.is_confirmed.get(),
+            has_failed: self.has_failed.get(),
+            epoch: self.epoch.get(),
+            trusted_until: self.trusted_until.get(),
+            lost_from: self.lost_from.get(),
+        }
+    }
+
+    pub fn is_at_rest(&self) -> bool {
+        !self.is_running.get()
+            && !self.is_writing_dead_letters.get()
+            && self.waiters.borrow().is_empty()
+    }
+
     pub fn allows_delivery(&self) -> bool {
         self.is_confirmed.get()
     }
@@ -86,14 +124,19 @@ impl Persistence {
 
 /// Unloads a share partition whose state was deleted or replaced. It waits for the request in flight, because no epoch would fence that
 /// in a new group of the same name.
-pub(super) async fn discard(broker: Rc<Broker>, key: ShareKey) {
-    let Some(hosted) = broker.share.partitions.get(&key.group, key.partition) else { return };
-    unload(&broker, &hosted);
-    let env = broker.client.env();
-    let deadline = env.now().plus_ms(TRUST_MS);
-    while hosted.persistence.is_running.get() && env.now() < deadline {
-        env.sleep_until(env.now().plus_ms(DISCARD_POLL_MS)).await;
-    }
+pub(super) fn discard(broker: &Rc<Broker>, key: ShareKey) -> Started<()> {
+    on_shard(broker, broker.client.owner(key.partition), |broker| async move {
+        if broker.client.moved_to(key.partition).is_some() {
+            return discard(&broker, key).await;
+        }
+        let Some(hosted) = broker.share.partitions.get(&key.group, key.partition) else { return };
+        unload(&broker, &hosted);
+        let env = broker.client.env();
+        let deadline = env.now().plus_ms(TRUST_MS);
+        while hosted.persistence.is_running.get() && env.now() < deadline {
+            env.sleep_until(env.now().plus_ms(DISCARD_POLL_MS)).await;
+        }
+    })
 }
 
 pub(super) fn start_work(broker: &Rc<Broker>, hosted: &Rc<Hosted>) {

@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 
 use millrace_formats::types::{ShardId, TopicId, TopicPartition};
 use millrace_metadata::MetadataImage;
+use millrace_metadata::owners::LastMove;
 use millrace_metadata::topics::{PartitionImage, Topics};
 
 use crate::api::authorization::{Operation, Resource};
@@ -14,17 +15,22 @@ use crate::protocol::ErrorCode;
 /// The partitions of a session on one shard, sorted.
 pub(super) type Partitions = Arc<[TopicPartition]>;
 
-/// Identifies a state of the topics in the metadata, without keeping it in memory.
+/// Identifies a state of the topics in the metadata and of their shards, without keeping it in memory.
 #[derive(Debug, Default)]
-pub(super) struct TopicsVersion(Weak<Topics>);
+pub(super) struct TopicsVersion {
+    topics: Weak<Topics>,
+    pub last_move: LastMove,
+}
 
 impl TopicsVersion {
     pub fn of(broker: &Broker) -> Self {
-        Self(broker.client.with_image(|image| Arc::downgrade(&image.topics)))
+        let topics = broker.client.with_image(|image| Arc::downgrade(&image.topics));
+        Self { topics, last_move: broker.client.last_move() }
     }
 
     pub fn is_current(&self, broker: &Broker) -> bool {
-        broker.client.with_image(|image| std::ptr::eq(self.0.as_ptr(), &*image.topics))
+        broker.client.with_image(|image| std::ptr::eq(self.topics.as_ptr(), &*image.topics))
+            && self.last_move == broker.client.last_move()
     }
 }
 

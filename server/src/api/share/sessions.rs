@@ -127,8 +127,15 @@ pub(super) struct Sessions {
 
 impl Sessions {
     /// The member of a session, and the shards on which it may hold records.
-    pub fn find(&self, key: &SessionKey) -> Option<(Arc<Member>, BTreeSet<ShardId>)> {
-        self.all.borrow().get(key).map(|it| (Arc::clone(&it.member), it.shards.clone()))
+    pub fn find(
+        &self,
+        broker: &Broker,
+        key: &SessionKey,
+    ) -> Option<(Arc<Member>, BTreeSet<ShardId>)> {
+        let mut all = self.all.borrow_mut();
+        let session = all.get_mut(key)?;
+        session.note_shards(broker);
+        Some((Arc::clone(&session.member), session.shards.clone()))
     }
 }
 
@@ -182,8 +189,11 @@ impl SessionKey {
     }
 
     pub(super) fn shard(&self, broker: &Broker) -> ShardId {
-        ShardId::try_from(partition_for(&self.member_id, broker.client.shards().into()))
-            .unwrap_or(0)
+        ShardId::try_from(partition_for(
+            &self.member_id,
+            broker.config.permanent_shards().min(broker.client.shards()).into(),
+        ))
+        .unwrap_or(0)
     }
 }
 
@@ -377,8 +387,7 @@ fn remove_where(broker: &Rc<Broker>, is_ended: &dyn Fn(&Session) -> bool) {
         member.is_gone.store(true, Ordering::SeqCst);
         member.wake(broker, None);
         for shard in shards {
-            let (group, holder) = (Arc::clone(&group), member.holder);
-            tell_shard(broker, shard, move |broker| hosted::release(broker, &group, holder));
+            hosted::release_on(broker, shard, &group, member.holder);
         }
         capacity::leave(broker, &member, &partitions);
     }

@@ -205,21 +205,19 @@ pub(super) struct Waits {
     log_ends: RefCell<BTreeMap<(TopicPartition, bool), Offset>>,
 }
 
-impl Waits {
-    /// The offset to read from, unless a read is known to be of no use.
-    pub fn readable_offset(&self, hosted: &Hosted) -> Option<Offset> {
-        if hosted.is_reading.get()
-            || hosted.pause.get().is_some()
-            || !hosted.persistence.allows_delivery()
-        {
-            return None;
-        }
-        let (offset, reads_committed) =
-            hosted.with(|it| (it.next_offset(), it.rules.reads_committed))?;
-        offset.filter(|offset| {
-            self.log_ends.borrow().get(&(hosted.key.partition, reads_committed)) != Some(offset)
-        })
+/// The offset to read from, unless a read is known to be of no use, or has to wait.
+pub(super) fn readable_offset(broker: &Broker, hosted: &Hosted) -> Option<Offset> {
+    if hosted.is_reading.get()
+        || hosted.pause.get().is_some()
+        || !hosted.persistence.allows_delivery()
+        || broker.share.holds.contains(hosted.key.partition)
+    {
+        return None;
     }
+    let (offset, reads_committed) =
+        hosted.with(|it| (it.next_offset(), it.rules.reads_committed))?;
+    let log_ends = broker.share.waits.log_ends.borrow();
+    offset.filter(|offset| log_ends.get(&(hosted.key.partition, reads_committed)) != Some(offset))
 }
 
 pub(super) fn isolation(rules: &DeliveryRules) -> Isolation {
@@ -228,7 +226,7 @@ pub(super) fn isolation(rules: &DeliveryRules) -> Isolation {
 
 /// The size of the log from the next record on, unless only a read can tell. [`wake_next`] follows when it grows.
 pub(super) fn available_bytes(broker: &Rc<Broker>, hosted: &Hosted) -> Option<usize> {
-    let Some(offset) = broker.share.waits.readable_offset(hosted) else { return Some(0) };
+    let Some(offset) = readable_offset(broker, hosted) else { return Some(0) };
     let (_, start) = hosted.waiting.position.get().filter(|(known, _)| *known == offset)?;
     let isolation = hosted.with(|records| isolation(&records.rules))?;
     let log =
@@ -254,7 +252,7 @@ pub(super) fn wake_next(broker: &Rc<Broker>, hosted: &Hosted) {
         }
     }
     let mut queue = queue.borrow_mut();
-    if queue.is_empty() || broker.share.waits.readable_offset(hosted).is_none() {
+    if queue.is_empty() || readable_offset(broker, hosted).is_none() {
         return;
     }
     let now = broker.client.env().now();
@@ -343,7 +341,7 @@ pub(super) fn enqueue(
         let has_error = hosted.pause.get().is_some_and(|(_, error)| error != ErrorCode::None);
         let bytes = match minimum {
             Some(_) => available_bytes(broker, &hosted)?,
-            None => broker.share.waits.readable_offset(&hosted).is_none().then_some(0)?,
+            None => readable_offset(broker, &hosted).is_none().then_some(0)?,
         };
         (!has_error).then_some((hosted, bytes))
     };

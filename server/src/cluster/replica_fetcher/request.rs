@@ -12,11 +12,16 @@ use crate::limits::{
 use crate::protocol::messages::FetchRequest;
 use crate::protocol::messages::fetch::{FetchRequestPartition, FetchRequestReplicaState};
 
+/// For at most so long after a move, requests wait only briefly for records.
+const ARRIVALS_MS_MAX: u64 = 5_000;
+const ARRIVAL_WAIT_MS: u64 = 5;
+
 impl Fetcher {
-    /// `replica.fetch.response.max.bytes`, as far as the memory suffices for a response from each leader to each shard.
+    /// `replica.fetch.response.max.bytes`, as far as the memory suffices for a response from each leader to each active shard.
     fn response_bytes_max(&self) -> i32 {
         let brokers = self.client.with_image(|image| image.cluster.active_brokers().count());
-        let fetchers = brokers.saturating_sub(1).max(1) as u64 * u64::from(self.client.shards());
+        let fetchers = brokers.saturating_sub(1).max(1) as u64
+            * self.client.signals().loads.active_shards() as u64;
         let share = (self.memory_bytes / REPLICA_RESPONSES_MEMORY_DIVISOR / fetchers)
             .max(REPLICA_RESPONSE_BYTES_MIN);
         saturate(self.config.replication.response_bytes_max)
@@ -60,6 +65,11 @@ impl Fetcher {
         let wait_ms = u64::from(settings.wait_ms_max).min(retry_ms.unwrap_or(u64::MAX));
         // The acknowledgement cannot be sent before this request has returned.
         let wait_ms = if ahead.is_empty() { wait_ms } else { 0 };
+        // Partitions move in groups. Producers would wait for the next one until this request may be interrupted.
+        let (moves, arrived) = self.last_arrival.get();
+        let expects_more =
+            moves > 0 && now < self.next_interrupt.get() && now.ms_since(arrived) < ARRIVALS_MS_MAX;
+        let wait_ms = if expects_more { wait_ms.min(ARRIVAL_WAIT_MS) } else { wait_ms };
         let may_idle = request.topics.is_empty()
             && now >= self.next_interrupt.get()
             && !partitions.has_paused();

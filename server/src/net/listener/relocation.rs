@@ -1,25 +1,22 @@
-//! Moves the connection of a follower to the shard that owns its partitions, between two requests. The follower notices nothing.
+//! Moves a connection to a shard that it uses, between two requests. The client notices nothing.
 
 use std::io;
 use std::rc::{Rc, Weak};
 
-use bytes::BytesMut;
 use millrace_formats::types::ShardId;
 use millrace_io::EnvStream;
 
 use super::{Acceptor, ConnectionPermit};
 use crate::api::{Peer, tell_shard};
+use crate::net::connection::ConnectionState;
 use crate::net::disconnect::CloseReason;
-use crate::net::socket_memory::BufferGrants;
 use crate::tls_stream::{TlsSession, TlsStream};
 
 /// What a connection has besides its stream.
 pub(super) struct Established {
     pub peer: Rc<Peer>,
     pub permit: ConnectionPermit,
-    pub buffers: BufferGrants,
-    /// Bytes of requests that have not started.
-    pub received: BytesMut,
+    pub connection: ConnectionState,
 }
 
 impl Acceptor {
@@ -43,13 +40,15 @@ impl Acceptor {
         parts: io::Result<(EnvStream, Option<TlsSession>)>,
         state: Established,
     ) {
-        let Established { peer, permit, buffers, received } = state;
-        let broker =
-            self.node.broker().expect("only the Fetch handler of a broker moves connections");
+        let Established { peer, permit, connection } = state;
+        let broker = self.node.broker().expect("only brokers move connections");
         let env = broker.client.env();
         let (socket, tls) = match parts.and_then(|(stream, tls)| Ok((env.detach(stream)?, tls))) {
             Ok(detached) => detached,
-            Err(error) => return self.record_end(&peer, &CloseReason::Io(error)),
+            Err(error) => {
+                self.node.close_sessions(&peer);
+                return self.record_end(&peer, &CloseReason::Io(error));
+            }
         };
         broker.metrics.connection_left(&peer.listener);
         let identity = peer.identity();
@@ -58,7 +57,8 @@ impl Acceptor {
             let stream = env.attach(socket);
             let acceptor = broker.acceptor.get().and_then(Weak::upgrade);
             let Some(Ok(acceptor)) = acceptor.map(Rc::downcast::<Self>) else { return };
-            let state = Established { peer: Rc::new(identity.into()), permit, buffers, received };
+            let state =
+                Established { peer: Rc::new(identity.into_peer(broker)), permit, connection };
             broker.metrics.connection_arrived(&state.peer.listener);
             match tls {
                 None => env.spawn(async move { acceptor.run_plain(stream, state).await }),

@@ -36,6 +36,10 @@ const LISTENER: &str = "server/src/net/listener.rs";
 /// Broker settings, in the order of `docs/reference/settings.md`.
 const BROKER: &[(&[&str], &[Test])] = &[
     (&["millrace.shards"], &[(ENGINE_SETTINGS, "broker_settings_reach_the_engine")]),
+    (
+        &["millrace.shards.active", "millrace.shards.shuffle.ms"],
+        &[(ENGINE_SETTINGS, "active_shards_follow_the_load_unless_they_are_set")],
+    ),
     (&["millrace.pin.cores"], &[(ENGINE_SETTINGS, "broker_settings_reach_the_engine")]),
     (
         &["millrace.memory.bytes"],

@@ -265,11 +265,17 @@ impl Machine {
         let sessions = if rng.chance_percent(15) { 0 } else { 1_000 };
         // Leaders keep idle fetches for longer than the first of these.
         let wait_ms = if sessions > 0 && fetch_bytes.is_multiple_of(4) { 30 } else { 150 };
+        let moves = match fetch_bytes % 5 {
+            0 => String::new(),
+            1 | 2 => format!("millrace.shards.active={shards}"),
+            _ => format!("millrace.shards.shuffle.ms={}", 1 + fetch_bytes % 97),
+        };
         let share = if self.has_share_groups.get() { share::PROPERTIES } else { "" };
         format!(
             "log.dirs={log_dirs}
              millrace.wal.dirs={wal_dirs}
              millrace.shards={shards}
+             {moves}
              millrace.durability={durability}
              broker.heartbeat.interval.ms=100
              request.timeout.ms={REQUEST_TIMEOUT_MS}

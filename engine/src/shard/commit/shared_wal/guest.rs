@@ -99,6 +99,15 @@ impl Guest {
         self.own_sequence = sequence;
     }
 
+    pub fn own_sequence(&self) -> u64 {
+        self.own_sequence
+    }
+
+    /// Whether a part with records of this partition has no result yet.
+    pub fn has_sent(&self, id: TopicPartition) -> bool {
+        self.sent.iter().flat_map(|(ends, _)| ends).any(|(partition, _)| *partition == id)
+    }
+
     /// Asks the host to erase all records that this guest has sent.
     pub fn request_erasure(&mut self, effects: &mut Vec<Effect>) {
         self.erases_after = Some(self.sent.len()).filter(|parts| *parts > 0);

@@ -1,0 +1,196 @@
+//! How busy the shards are, and what the balancer has done about it. Any thread can read this without waking a shard.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize};
+
+use millrace_base::limits::LOAD_SAMPLE_MS;
+use millrace_formats::types::{Nanos, ShardId};
+
+use crate::shard::stats::{MoveReason, MoveStats};
+
+/// A shard with this load is saturated.
+pub(crate) const SATURATED: f64 = 0.85;
+/// A shard with a higher load gets no work of a saturated one, if that can be avoided.
+pub(crate) const HAS_ROOM: f64 = 0.7;
+/// A shard below this load needs no attention.
+pub(crate) const BUSY: f64 = 0.5;
+/// If a shard stays saturated for so long, moving partitions has not helped.
+const OVERLOADED_MS: u64 = 4_000;
+
+/// Clones share the state.
+#[derive(Debug, Clone)]
+pub struct ShardLoads {
+    shards: Arc<[ShardLoad]>,
+    broker: Arc<BrokerLoad>,
+}
+
+#[derive(Debug, Default)]
+struct BrokerLoad {
+    active_shards: AtomicUsize,
+    /// The first so many shards may take the connections of others.
+    usable_shards: AtomicU16,
+    is_moving: AtomicBool,
+    inventories: AtomicUsize,
+}
+
+/// While it exists, the balancer postpones its next move.
+#[derive(Debug)]
+pub struct InventoryGuard(Arc<BrokerLoad>);
+
+impl InventoryGuard {
+    /// Whether a move has begun earlier, so that a partition could be found on two shards, or on none.
+    #[must_use]
+    pub fn must_wait(&self) -> bool {
+        self.0.is_moving.load(SeqCst)
+    }
+}
+
+impl Drop for InventoryGuard {
+    fn drop(&mut self) {
+        self.0.inventories.fetch_sub(1, SeqCst);
+    }
+}
+
+#[derive(Debug, Default)]
+struct ShardLoad {
+    /// The bits of the last sample.
+    share: AtomicU64,
+    /// Until when it counts.
+    expires: AtomicU64,
+    /// The last time at which the shard was not saturated.
+    unsaturated: AtomicU64,
+    expects_partitions: AtomicBool,
+    departures: [AtomicU64; MoveReason::ALL.len()],
+    pauses: AtomicU64,
+    pause_ns: AtomicU64,
+    pause_ns_max: AtomicU64,
+}
+
+impl ShardLoads {
+    pub(crate) fn new(shards: usize) -> Self {
+        Self { shards: (0..shards).map(|_| ShardLoad::default()).collect(), broker: Arc::default() }
+    }
+
+    fn of(&self, shard: ShardId) -> &ShardLoad {
+        &self.shards[usize::from(shard)]
+    }
+
+    pub(crate) fn set(&self, shard: ShardId, time: Range<Nanos>, share: f64) {
+        let own = self.of(shard);
+        // A saturated shard has long iterations, between which it takes its samples.
+        let lasts_ms = 2 * time.end.ms_since(time.start) + LOAD_SAMPLE_MS;
+        own.share.store(share.to_bits(), Relaxed);
+        own.expires.store(time.end.plus_ms(lasts_ms).0, Relaxed);
+        if share < SATURATED {
+            own.unsaturated.store(time.end.0, Relaxed);
+        }
+    }
+
+    /// The part of a core that a shard has used lately. One that sleeps takes no samples.
+    pub(crate) fn get(&self, shard: ShardId, now: Nanos) -> f64 {
+        let own = self.of(shard);
+        let is_current = now.0 <= own.expires.load(Relaxed);
+        if is_current { f64::from_bits(own.share.load(Relaxed)) } else { 0.0 }
+    }
+
+    /// Whether a shard is too busy to take back the connections that it has given away.
+    #[must_use]
+    pub fn lacks_room(&self, shard: ShardId, now: Nanos) -> bool {
+        self.get(shard, now) > HAS_ROOM
+    }
+
+    /// The shards that can take connections of `shard`, if that has been saturated for long.
+    #[must_use]
+    pub fn relief_for(&self, shard: ShardId, now: Nanos) -> Vec<ShardId> {
+        let is_overloaded = self.get(shard, now) >= SATURATED
+            && now.ms_since(Nanos(self.of(shard).unsaturated.load(Relaxed))) >= OVERLOADED_MS;
+        let usable = if is_overloaded { self.broker.usable_shards.load(Relaxed) } else { 0 };
+        (0..usable).filter(|other| self.get(*other, now) < BUSY).collect()
+    }
+
+    pub(crate) fn set_usable_shards(&self, count: ShardId) {
+        self.broker.usable_shards.store(count, Relaxed);
+    }
+
+    /// A shard has got its first partition, or lost its last one.
+    pub(crate) fn count_active(&self, is_active: bool) {
+        match is_active {
+            true => self.broker.active_shards.fetch_add(1, Relaxed),
+            false => self.broker.active_shards.fetch_sub(1, Relaxed),
+        };
+    }
+
+    /// The number of shards that have partitions, and at least one.
+    #[must_use]
+    pub fn active_shards(&self) -> usize {
+        self.broker.active_shards.load(Relaxed).max(1)
+    }
+
+    /// Begins to list the partitions or groups of all shards.
+    #[must_use]
+    pub fn begin_inventory(&self) -> InventoryGuard {
+        self.broker.inventories.fetch_add(1, SeqCst);
+        InventoryGuard(Arc::clone(&self.broker))
+    }
+
+    /// Announces a move or its end. Returns whether an inventory is being taken.
+    pub(crate) fn set_moving(&self, is_moving: bool) -> bool {
+        self.broker.is_moving.store(is_moving, SeqCst);
+        self.broker.inventories.load(SeqCst) > 0
+    }
+
+    /// While this is set, a shard does not close its files.
+    pub(crate) fn set_expects_partitions(&self, shard: ShardId, expects: bool) {
+        self.of(shard).expects_partitions.store(expects, SeqCst);
+    }
+
+    pub(crate) fn expects_partitions(&self, shard: ShardId) -> bool {
+        self.of(shard).expects_partitions.load(SeqCst)
+    }
+
+    /// Counts partitions that have left a shard together.
+    pub(crate) fn count_move(
+        &self,
+        from: ShardId,
+        reason: MoveReason,
+        partitions: usize,
+        pause_ns: u64,
+    ) {
+        let own = self.of(from);
+        own.departures[reason as usize].fetch_add(partitions as u64, Relaxed);
+        own.pauses.fetch_add(1, Relaxed);
+        own.pause_ns.fetch_add(pause_ns, Relaxed);
+        own.pause_ns_max.fetch_max(pause_ns, Relaxed);
+    }
+
+    pub(crate) fn stats(&self, shard: ShardId, now: Nanos) -> MoveStats {
+        let own = self.of(shard);
+        MoveStats {
+            load_permille: (self.get(shard, now) * 1_000.0) as u64,
+            departures: own.departures.each_ref().map(|count| count.load(Relaxed)),
+            pauses: own.pauses.load(Relaxed),
+            pause_ns: own.pause_ns.load(Relaxed),
+            pause_ns_max: own.pause_ns_max.load(Relaxed),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_lasting_saturation_gets_relief_from_usable_shards_with_little_load() {
+        let (loads, at) = (ShardLoads::new(5), |second: u64| Nanos(0).plus_ms(1_000 * second));
+        loads.set_usable_shards(4);
+        for second in 1..10 {
+            loads.set(0, at(second - 1)..at(second), if second > 2 { 1.0 } else { 0.8 });
+            loads.set(2, at(second - 1)..at(second), 0.6);
+            let expected = if second >= 6 { &[1, 3][..] } else { &[] };
+            assert_eq!(loads.relief_for(0, at(second)), expected, "{second}");
+        }
+        assert_eq!((loads.get(0, at(11)), loads.get(0, at(12))), (1.0, 0.0));
+    }
+}

@@ -11,18 +11,18 @@ use millrace_formats::types::{Nanos, Offset, ShardId, TopicPartition};
 use millrace_metadata::owners::LastMove;
 use millrace_metadata::shard_assignments::{active_shards, shards_for};
 use policy::{Bounds, Plan, Policy};
-use selection::{Costed, in_groups, select};
+use selection::{Costed, exchange, in_groups, select};
 
 use crate::rpc::{CONTROLLER_SHARD, ShardClient};
 use crate::shard::handover::call::{
     AwaitLoad, CountReplicas, Depart, Departed, ForgetOffsets, HoldMetadata, MeasureWork,
-    PrepareDeparture, SaveOffsets,
+    MeasuredWork, PrepareDeparture, SaveOffsets,
 };
 use crate::shard::stats::MoveReason;
 
 /// After a pause that has moved nothing, a shard gives no partitions away for so many times as long.
 const FAILURE_REST_FACTOR: u64 = 20;
-/// For so long, other partitions relieve a busy shard instead of those that have not come to rest.
+/// For so long, other partitions leave a busy shard instead of those that have not come to rest.
 const AVOIDED_MS: u64 = 30_000;
 /// How long a move waits for inventories, which would count its partitions twice or miss them.
 const INVENTORY_WAIT_MS: u64 = 1_000;
@@ -88,15 +88,7 @@ impl Balancer {
                 for plan in policy.observe(now, &loads, bounds) {
                     match plan {
                         Plan::Shift { from, to, share, reason } => {
-                            let mut measured = client.call(shards[from], MeasureWork).await;
-                            self.avoided_until.retain(|_, until| now < *until);
-                            measured.movable.retain(|(id, _)| !self.avoided_until.contains_key(id));
-                            self.move_all(
-                                (shards[from], shards[to]),
-                                &select(&measured, share),
-                                reason,
-                            )
-                            .await;
+                            self.shift((shards[from], shards[to]), share, reason).await;
                         }
                         Plan::Pack(kept) => self.pack(shards, kept, &loads, &replicas).await,
                     }
@@ -108,6 +100,27 @@ impl Balancer {
             } else {
                 client.env().sleep_until(client.env().now().plus_ms(LOAD_SAMPLE_MS)).await;
             }
+        }
+    }
+
+    async fn measure(&mut self, shard: ShardId) -> MeasuredWork {
+        let mut measured = self.client.call(shard, MeasureWork).await;
+        let now = self.client.env().now();
+        self.avoided_until.retain(|_, until| now < *until);
+        measured.movable.retain(|(id, _)| !self.avoided_until.contains_key(id));
+        measured
+    }
+
+    /// Moves this share of the work of a shard.
+    async fn shift(&mut self, (from, to): (ShardId, ShardId), share: f64, reason: MoveReason) {
+        let measured = self.measure(from).await;
+        let chosen = select(&measured, share);
+        if !chosen.is_empty() {
+            self.move_all((from, to), &chosen, reason).await;
+        } else if let Some((large, small)) = exchange(&measured, share, &self.measure(to).await)
+            && self.move_all((from, to), &[large], reason).await
+        {
+            self.move_all((to, from), &small, reason).await;
         }
     }
 
@@ -173,13 +186,13 @@ impl Balancer {
         departed
     }
 
-    /// Moves those of the partitions that come to rest.
+    /// Moves those of the partitions that come to rest. Returns whether any did.
     async fn move_all(
         &mut self,
         (from, to): (ShardId, ShardId),
         partitions: &[Costed],
         reason: MoveReason,
-    ) {
+    ) -> bool {
         let (client, mut numbers, mut moved) = (self.client.clone(), Vec::new(), 0);
         let load = client.signals().loads.get(from, client.env().now());
         for group in in_groups(partitions, reason == MoveReason::Saturated) {
@@ -206,7 +219,7 @@ impl Balancer {
             }
         }
         if moved == 0 {
-            return;
+            return false;
         }
         if reason != MoveReason::Shuffled {
             let (reason, load_percent) = (reason.name(), (100.0 * load) as u64);
@@ -224,5 +237,6 @@ impl Balancer {
                 client.call(from, ForgetOffsets(numbers)).await;
             }
         });
+        true
     }
 }

@@ -18,8 +18,9 @@ const PACKED: f64 = 0.65;
 /// A lower load is the housekeeping of idle partitions.
 const IDLE: f64 = 0.01;
 
-/// For how many samples in a row a shard has to be saturated, or busier than the others.
+/// Over how many samples a shard has to be saturated. Clients that wait for its flushes make single ones lower.
 const SATURATED_SAMPLES: usize = 3;
+/// For how many samples in a row a shard has to be busier than the others.
 const UNEVEN_SAMPLES: usize = 12;
 /// For how long fewer shards must have been enough. The time doubles whenever the load returns soon after packing.
 const CALM_MS_MIN: u64 = 20_000;
@@ -121,7 +122,10 @@ impl Policy {
                 let samples = &self.samples[from];
                 samples.len() >= count && samples.iter().take(count).all(|it| *it >= limit)
             };
-            let reason = if is_above(SATURATED, SATURATED_SAMPLES) {
+            let recent: f64 = self.samples[from].iter().take(SATURATED_SAMPLES).sum();
+            let reason = if is_above(HAS_ROOM, SATURATED_SAMPLES)
+                && recent >= SATURATED * SATURATED_SAMPLES as f64
+            {
                 MoveReason::Saturated
             } else if is_above(BUSY.max(UNEVEN * mean), UNEVEN_SAMPLES) {
                 MoveReason::Uneven

@@ -55,6 +55,20 @@ pub(super) fn select(measured: &MeasuredWork, share: f64) -> Vec<Costed> {
     if 5 * taken < wanted { Vec::new() } else { chosen }
 }
 
+/// For a shard whose partitions are too large for [`select`]: one of them, and those of `other` that it gets in return.
+pub(super) fn exchange(
+    measured: &MeasuredWork,
+    share: f64,
+    other: &MeasuredWork,
+) -> Option<(Costed, Vec<Costed>)> {
+    let wanted = (measured.total as f64 * share) as u64;
+    let fits = |(_, work): &&Costed| *work > wanted && 2 * work <= measured.total;
+    let large = *measured.movable.iter().filter(fits).min_by_key(|(_, work)| work)?;
+    let small = select(other, (large.1 - wanted) as f64 / other.total.max(1) as f64);
+    let net = large.1.saturating_sub(small.iter().map(|(_, work)| work).sum());
+    (wanted / 2..=3 * wanted / 2).contains(&net).then_some((large, small))
+}
+
 /// Divides partitions into those that move together.
 pub(super) fn in_groups(partitions: &[Costed], is_urgent: bool) -> Vec<&[Costed]> {
     let working_max = if is_urgent { URGENT_WORKING_MAX } else { WORKING_MAX };
@@ -102,6 +116,16 @@ mod tests {
         assert_eq!(half_of(&[&[1_000], &[10, 10]]), []);
         assert_eq!(half_of(&[&[1_000], &[100, 100]]), [(1, 0), (1, 1)]);
         assert_eq!(half_of(&[&[0, 0]]), []);
+    }
+
+    #[test]
+    fn large_partition_is_exchanged_for_small_ones() {
+        let works = |own: &[u64], other: &[u64]| {
+            let (large, small) = exchange(&measured(&[own]), 0.25, &measured(&[other]))?;
+            Some((large.1, Vec::from_iter(small.iter().map(|(_, work)| *work))))
+        };
+        assert_eq!(works(&[500, 400], &[90; 5]), Some((400, vec![90, 90])));
+        assert_eq!([works(&[500, 400], &[450]), works(&[900], &[90; 5])], [None, None]);
     }
 
     #[test]

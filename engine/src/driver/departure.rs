@@ -19,8 +19,8 @@ use crate::shard::handover::call::{
 };
 use crate::storage::handover::MovingDir;
 
-/// No stage ends for lack of time before so many iterations. Those of a saturated shard are long, and its partitions need to move most.
-const ITERATIONS_MIN: u32 = 16;
+/// The most that an iteration adds to the time of a stage. Those of a saturated shard are long, and its partitions need to move most.
+const ITERATION_MS_MAX: u64 = 2;
 /// A pause does not begin during a larger write.
 const PAUSE_BYTES_MAX: u64 = 64 * 1024;
 
@@ -31,7 +31,7 @@ pub(super) struct Departure {
     /// When the preparation has begun, and then the pause.
     since: Nanos,
     /// Of the event loop, in this stage.
-    iterations: u32,
+    iterations: u64,
     /// While it exists, a task wakes the shard regularly, because not all that it waits for causes an event.
     _ticker: Rc<()>,
 }
@@ -58,10 +58,13 @@ impl Departure {
     }
 }
 
-/// Partitions between two shards, each with what the server has attached to it.
+/// What the server has attached to a partition.
+type Attached = Option<Box<dyn Any + Send>>;
+
+/// Partitions between two shards.
 pub(super) struct Arrival {
     route: Reroute,
-    partitions: Vec<(MovingPartition, MovingDir, Option<Box<dyn Any + Send>>)>,
+    partitions: Vec<(MovingPartition, MovingDir, Attached)>,
 }
 
 impl Driver {
@@ -106,8 +109,8 @@ impl Driver {
     pub(super) fn continue_departure(&mut self, now: Clock) -> bool {
         let Some(mut departure) = self.handover.departure.take() else { return false };
         departure.iterations += 1;
-        let waited_ms = now.monotonic.ms_since(departure.since)
-            * u64::from(departure.iterations >= ITERATIONS_MIN);
+        let waited_ms =
+            now.monotonic.ms_since(departure.since).min(ITERATION_MS_MAX * departure.iterations);
         let count = departure.dirs.len();
         let state = self.client.attached_state();
         let awaits_others = |own: &Self, id| {

@@ -300,7 +300,8 @@ def missed_tombstones(context: Context) -> None:
 @check("mirroring: with 31 shards, records need no calls between shards, and one connection for each shard", **OPTIONS)
 def counts(context: Context) -> None:
     shards, partitions, rounds = 31, 62, 5
-    large = node(context, "copy", {"millrace.shards": shards})
+    large = node(context, "copy", {"millrace.shards": shards, "millrace.shards.active": shards})
+    del large.overrides["millrace.shards.shuffle.ms"]
     large.add_log_dir()
     with watched(node(context, "source")) as source, watched(large) as copy:
         def stored() -> int:

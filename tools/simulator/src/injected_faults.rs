@@ -66,95 +66,90 @@ pub fn injected_fault_parser() -> impl TypedValueParser<Value = InjectedFault> {
 
 /// Returns the detectors that are expected to find a fault.
 fn detectors(injected: InjectedFault) -> &'static [Detector] {
+    use InjectedFault as Fault;
     match injected {
-        InjectedFault::AckBeforeFlush
-        | InjectedFault::AckBeforeSegmentFlush
-        | InjectedFault::NoDirectoryFlush
-        | InjectedFault::SkipCrc => &[Detector::PowerCuts, Detector::Crashes],
-        InjectedFault::IgnoreFailedFlush => &[Detector::IoFaults, Detector::Crashes],
-        InjectedFault::ReuseOffset
-        | InjectedFault::IgnoreProducerSnapshots
-        | InjectedFault::ReplayStaleWalEntries
-        | InjectedFault::LoseCommittedOffset
-        | InjectedFault::DropLastPartialBlock
-        | InjectedFault::IgnoreLeaderEpoch
-        | InjectedFault::LoseConsumerWakeUp
-        | InjectedFault::ReorderWhileOpening
-        | InjectedFault::UnorderedSharedWal
-        | InjectedFault::ReleaseSharedWalEarly
-        | InjectedFault::MoveBeforeFlush
-        | InjectedFault::OvertakeForwardedCalls
-        | InjectedFault::MoveWithoutProducers
-        | InjectedFault::KeepEndMark
-        | InjectedFault::SwapBeforeFlush => &[Detector::Crashes, Detector::PowerCuts],
-        InjectedFault::ReleaseLockEarly => &[Detector::QuickRestarts],
-        InjectedFault::KeepWalAfterShutdown => &[Detector::Operator(with_repairs)],
-        InjectedFault::BackupWithoutCut => &[Detector::Operator(with_transactions)],
-        InjectedFault::KeepGeneration => &[Detector::Operator(with_unflushed_records)],
-        InjectedFault::RecoverBySetting => &[Detector::Operator(with_unflushed_power_cuts)],
-        InjectedFault::AcceptOldLogDir | InjectedFault::MetadataInWal => {
-            &[Detector::Operator(with_wal_volumes)]
-        }
-        InjectedFault::KeepLaggingInSync
-        | InjectedFault::MissLogStart
-        | InjectedFault::LoseFollowerWakeUp
-        | InjectedFault::AppendAsFollower
-        | InjectedFault::LoseMarker
-        | InjectedFault::WriteMarkerTwice
-        | InjectedFault::AdvanceLastStableEarly
-        | InjectedFault::SkipProducerFencing => &[Detector::Clusters(Scenario::Isolation)],
-        InjectedFault::RetryWithNewBrokerEpoch
-        | InjectedFault::JoinInSyncEarly
-        | InjectedFault::AdmitIneligibleReplica => {
+        Fault::AckBeforeFlush
+        | Fault::AckBeforeSegmentFlush
+        | Fault::NoDirectoryFlush
+        | Fault::SkipCrc => &[Detector::PowerCuts, Detector::Crashes],
+        Fault::IgnoreFailedFlush => &[Detector::IoFaults, Detector::Crashes],
+        Fault::ReuseOffset
+        | Fault::IgnoreProducerSnapshots
+        | Fault::ReplayStaleWalEntries
+        | Fault::LoseCommittedOffset
+        | Fault::DropLastPartialBlock
+        | Fault::IgnoreLeaderEpoch
+        | Fault::LoseConsumerWakeUp
+        | Fault::ReorderWhileOpening
+        | Fault::UnorderedSharedWal
+        | Fault::ReleaseSharedWalEarly
+        | Fault::MoveBeforeFlush
+        | Fault::OvertakeForwardedCalls
+        | Fault::MoveWithoutProducers
+        | Fault::KeepEndMark
+        | Fault::SwapBeforeFlush => &[Detector::Crashes, Detector::PowerCuts],
+        Fault::ReleaseLockEarly => &[Detector::QuickRestarts],
+        Fault::KeepWalAfterShutdown => &[Detector::Operator(with_repairs)],
+        Fault::BackupWithoutCut => &[Detector::Operator(with_transactions)],
+        Fault::KeepGeneration => &[Detector::Operator(with_unflushed_records)],
+        Fault::RecoverBySetting => &[Detector::Operator(with_unflushed_power_cuts)],
+        Fault::AcceptOldLogDir | Fault::MetadataInWal => &[Detector::Operator(with_wal_volumes)],
+        Fault::KeepLaggingInSync
+        | Fault::MissLogStart
+        | Fault::LoseFollowerWakeUp
+        | Fault::AppendAsFollower
+        | Fault::LoseMarker
+        | Fault::WriteMarkerTwice
+        | Fault::AdvanceLastStableEarly
+        | Fault::SkipProducerFencing => &[Detector::Clusters(Scenario::Isolation)],
+        Fault::RetryWithNewBrokerEpoch | Fault::JoinInSyncEarly | Fault::AdmitIneligibleReplica => {
             &[Detector::Clusters(Scenario::LossDuringProposal)]
         }
-        InjectedFault::ReplaceBeforeRegistration => &[Detector::Clusters(Scenario::UnmountedDisk)],
-        InjectedFault::ReplayCancelledLoad => &[Detector::Clusters(Scenario::MoveDuringLoad)],
-        InjectedFault::KeepDivergingRecords
-        | InjectedFault::AdvanceHighWatermarkEarly
-        | InjectedFault::AssumeInSyncChange => &[Detector::Clusters(Scenario::LostShrink)],
-        InjectedFault::ReplicateBeforeFlush | InjectedFault::CountUnflushedOffsets => {
+        Fault::ReplaceBeforeRegistration => &[Detector::Clusters(Scenario::UnmountedDisk)],
+        Fault::ReplayCancelledLoad => &[Detector::Clusters(Scenario::MoveDuringLoad)],
+        Fault::KeepDivergingRecords
+        | Fault::AdvanceHighWatermarkEarly
+        | Fault::AssumeInSyncChange => &[Detector::Clusters(Scenario::LostShrink)],
+        Fault::ReplicateBeforeFlush | Fault::CountUnflushedOffsets => {
             &[Detector::Clusters(Scenario::PowerCutDuringStall)]
         }
-        InjectedFault::ElectIncompleteReplica => &[Detector::Clusters(Scenario::LostShrink)],
-        InjectedFault::ForgetVote => &[Detector::Controllers(QuorumScenario::SecondVote)],
-        InjectedFault::ReplicateMetadataBeforeFlush
-        | InjectedFault::ReplyBeforeCommit
-        | InjectedFault::ServeBeforeApplying
-        | InjectedFault::SkipMetadataRecord => &[Detector::Controllers(QuorumScenario::SlowVoters)],
-        InjectedFault::VoteWithEmptyDisk => &[Detector::Controllers(QuorumScenario::EmptyVoter)],
-        InjectedFault::AnswerAcknowledgementEarly
-        | InjectedFault::AcquireHeldRecords
-        | InjectedFault::LoseShareWakeUp
-        | InjectedFault::SkipUnstoredRecords => &[Detector::ShareGroups],
-        InjectedFault::DeleteBeforeUpload
-        | InjectedFault::ForgetRemoteStart
-        | InjectedFault::RebuildWithoutProducers
-        | InjectedFault::TrustUnfinishedUpload
-        | InjectedFault::IgnoreRemoteEpochs
-        | InjectedFault::DeleteObjectsOnce
-        | InjectedFault::KeepDeletedTopic
-        | InjectedFault::SkipRemoteCrc
-        | InjectedFault::MissLaterAborts => &[Detector::Tiering],
-        InjectedFault::DeleteUnlistedReplica | InjectedFault::DropCommittedRecords => {
+        Fault::ElectIncompleteReplica => &[Detector::Clusters(Scenario::LostShrink)],
+        Fault::ForgetVote => &[Detector::Controllers(QuorumScenario::SecondVote)],
+        Fault::ReplicateMetadataBeforeFlush
+        | Fault::ReplyBeforeCommit
+        | Fault::ServeBeforeApplying
+        | Fault::SkipMetadataRecord => &[Detector::Controllers(QuorumScenario::SlowVoters)],
+        Fault::VoteWithEmptyDisk => &[Detector::Controllers(QuorumScenario::EmptyVoter)],
+        Fault::AnswerAcknowledgementEarly
+        | Fault::AcquireHeldRecords
+        | Fault::LoseShareWakeUp
+        | Fault::SkipUnstoredRecords => &[Detector::ShareGroups],
+        Fault::DeleteBeforeUpload
+        | Fault::ForgetRemoteStart
+        | Fault::RebuildWithoutProducers
+        | Fault::TrustUnfinishedUpload
+        | Fault::IgnoreRemoteEpochs
+        | Fault::DeleteObjectsOnce
+        | Fault::KeepDeletedTopic
+        | Fault::SkipRemoteCrc
+        | Fault::MissLaterAborts => &[Detector::Tiering],
+        Fault::DeleteUnlistedReplica | Fault::DropCommittedRecords => {
             &[Detector::Recoveries(Recovery::LostQuorum)]
         }
-        InjectedFault::UploadMissingRecords => &[Detector::Recoveries(Recovery::LostSegment)],
-        InjectedFault::TrustAnyPrefix => &[Detector::Recoveries(Recovery::MistypedPrefix)],
-        InjectedFault::DeleteOtherHistory => &[Detector::Recoveries(Recovery::LostCluster)],
-        InjectedFault::ObeyRecoveredCopy | InjectedFault::ShareBucketWithCopy => {
+        Fault::UploadMissingRecords => &[Detector::Recoveries(Recovery::LostSegment)],
+        Fault::TrustAnyPrefix => &[Detector::Recoveries(Recovery::MistypedPrefix)],
+        Fault::DeleteOtherHistory => &[Detector::Recoveries(Recovery::LostCluster)],
+        Fault::ObeyRecoveredCopy | Fault::ShareBucketWithCopy => {
             &[Detector::Recoveries(Recovery::Drill)]
         }
-        InjectedFault::KeepSourceProducerIds | InjectedFault::WriteToMirror => {
-            &[Detector::Mirrors(Event::Switch)]
-        }
-        InjectedFault::KeepMirroredTransactions => &[Detector::Mirrors(Event::Failover)],
-        InjectedFault::TrustMirrorSource => &[Detector::Mirrors(Event::SourceLoss)],
-        InjectedFault::TrustLastLeader => &[Detector::Recoveries(Recovery::OldBrokerDisk)],
-        InjectedFault::BelieveAnyCaller => &[Detector::Recoveries(Recovery::ReusedAddress)],
-        InjectedFault::JoinSecondCluster => &[Detector::Recoveries(Recovery::EmptyControllers)],
-        InjectedFault::ForgetRemoteProducers => &[Detector::Recoveries(Recovery::LostSnapshots)],
-        InjectedFault::FillWithoutAborts | InjectedFault::ForgetLostEnd => {
+        Fault::KeepSourceProducerIds | Fault::WriteToMirror => &[Detector::Mirrors(Event::Switch)],
+        Fault::KeepMirroredTransactions => &[Detector::Mirrors(Event::Failover)],
+        Fault::TrustMirrorSource => &[Detector::Mirrors(Event::SourceLoss)],
+        Fault::TrustLastLeader => &[Detector::Recoveries(Recovery::OldBrokerDisk)],
+        Fault::BelieveAnyCaller => &[Detector::Recoveries(Recovery::ReusedAddress)],
+        Fault::JoinSecondCluster => &[Detector::Recoveries(Recovery::EmptyControllers)],
+        Fault::ForgetRemoteProducers => &[Detector::Recoveries(Recovery::LostSnapshots)],
+        Fault::FillWithoutAborts | Fault::ForgetLostEnd => {
             &[Detector::Recoveries(Recovery::LostPartition)]
         }
     }

@@ -432,7 +432,8 @@ impl SimEnv {
     }
 
     pub(crate) fn cpu_time(&self) -> Nanos {
-        Nanos(self.shard.cpu_time.get())
+        let ahead = self.shard.stalled_until.get().0.saturating_sub(self.now().0);
+        Nanos(self.shard.cpu_time.get().saturating_sub(ahead))
     }
 
     pub(crate) const fn file_system(&self) -> &Self {

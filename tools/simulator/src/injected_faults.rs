@@ -83,9 +83,7 @@ fn detectors(injected: InjectedFault) -> &'static [Detector] {
         | Fault::ReorderWhileOpening
         | Fault::UnorderedSharedWal
         | Fault::ReleaseSharedWalEarly
-        | Fault::MoveBeforeFlush
         | Fault::OvertakeForwardedCalls
-        | Fault::MoveWithoutProducers
         | Fault::KeepEndMark
         | Fault::SwapBeforeFlush => &[Detector::Crashes, Detector::PowerCuts],
         Fault::ReleaseLockEarly => &[Detector::QuickRestarts],
@@ -98,6 +96,8 @@ fn detectors(injected: InjectedFault) -> &'static [Detector] {
         | Fault::MissLogStart
         | Fault::LoseFollowerWakeUp
         | Fault::AppendAsFollower
+        | Fault::MoveBeforeFlush
+        | Fault::MoveWithoutProducers
         | Fault::LoseMarker
         | Fault::WriteMarkerTwice
         | Fault::AdvanceLastStableEarly

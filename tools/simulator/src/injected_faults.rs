@@ -96,15 +96,15 @@ fn detectors(injected: InjectedFault) -> &'static [Detector] {
         | Fault::MissLogStart
         | Fault::LoseFollowerWakeUp
         | Fault::AppendAsFollower
-        | Fault::MoveBeforeFlush
         | Fault::MoveWithoutProducers
         | Fault::LoseMarker
         | Fault::WriteMarkerTwice
         | Fault::AdvanceLastStableEarly
         | Fault::SkipProducerFencing => &[Detector::Clusters(Scenario::Isolation)],
-        Fault::RetryWithNewBrokerEpoch | Fault::JoinInSyncEarly | Fault::AdmitIneligibleReplica => {
-            &[Detector::Clusters(Scenario::LossDuringProposal)]
-        }
+        Fault::MoveBeforeFlush
+        | Fault::RetryWithNewBrokerEpoch
+        | Fault::JoinInSyncEarly
+        | Fault::AdmitIneligibleReplica => &[Detector::Clusters(Scenario::LossDuringProposal)],
         Fault::ReplaceBeforeRegistration => &[Detector::Clusters(Scenario::UnmountedDisk)],
         Fault::ReplayCancelledLoad => &[Detector::Clusters(Scenario::MoveDuringLoad)],
         Fault::KeepDivergingRecords

@@ -49,6 +49,6 @@ pub use crate::balancer::ActiveShards;
 pub use crate::driver::ShardShutdown;
 pub use crate::rpc::BrokerIdentity;
 pub use crate::shard::scrub::ScrubSettings;
-pub use crate::shard_loads::ShardLoads;
+pub use crate::shard_loads::{InventoryGuard, ShardLoads};
 pub use crate::signals::{BrokerSignals, SharedRate};
 pub use crate::storage::DescriptorBudget;

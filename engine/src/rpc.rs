@@ -44,6 +44,7 @@ use crate::shard::call::{
     ReplyTo,
 };
 use crate::shard::event::Event;
+use crate::shard::stats::ShardMove;
 use crate::shard::{CommitMessage, RecoveredState, Shard};
 use crate::signals::{BrokerSignals, ShardWakeUp};
 use crate::subscriptions::{Notice, SubscriberId, Subscriptions};
@@ -147,6 +148,8 @@ struct Inner {
     record_source: OnceCell<Rc<dyn RecordSource>>,
     attached_state: OnceCell<Rc<dyn AttachedState>>,
     used_shards: Cell<u128>,
+    /// Only on the shard of the balancer. The oldest is first.
+    recent_moves: RefCell<VecDeque<ShardMove>>,
     wake_up: ShardWakeUp,
     /// Markers of this shard's coordinators that the server has not taken yet.
     markers: ServerQueue<(SendId, Markers)>,
@@ -190,6 +193,7 @@ impl ShardClient {
             record_source: OnceCell::new(),
             attached_state: OnceCell::new(),
             used_shards: Cell::new(0),
+            recent_moves: RefCell::default(),
             may_serve: Cell::new(false),
             markers: ServerQueue::new(),
             server_calls: ServerQueue::new(),

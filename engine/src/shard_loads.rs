@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize};
 
-use millrace_base::limits::LOAD_SAMPLE_MS;
+use millrace_base::limits::{HANDOVER_PAUSE_MS_MAX, LOAD_SAMPLE_MS};
 use millrace_formats::types::{Nanos, ShardId};
 
 use crate::shard::stats::{MoveReason, MoveStats};
@@ -40,6 +40,9 @@ struct BrokerLoad {
 pub struct InventoryGuard(Arc<BrokerLoad>);
 
 impl InventoryGuard {
+    /// If a move takes longer, a shard is stuck, which its missing reply shows.
+    pub const WAIT_MS_MAX: u64 = 2 * HANDOVER_PAUSE_MS_MAX;
+
     /// Whether a move has begun earlier, so that a partition could be found on two shards, or on none.
     #[must_use]
     pub fn must_wait(&self) -> bool {
@@ -102,12 +105,11 @@ impl ShardLoads {
     }
 
     /// The shards that can take connections of `shard`, if that has been saturated for long.
-    #[must_use]
-    pub fn relief_for(&self, shard: ShardId, now: Nanos) -> Vec<ShardId> {
+    pub fn relief_for(&self, shard: ShardId, now: Nanos) -> impl Iterator<Item = ShardId> {
         let is_overloaded = self.get(shard, now) >= SATURATED
             && now.ms_since(Nanos(self.of(shard).unsaturated.load(Relaxed))) >= OVERLOADED_MS;
         let usable = if is_overloaded { self.broker.usable_shards.load(Relaxed) } else { 0 };
-        (0..usable).filter(|other| self.get(*other, now) < BUSY).collect()
+        (0..usable).filter(move |other| self.get(*other, now) < BUSY)
     }
 
     pub(crate) fn set_usable_shards(&self, count: ShardId) {
@@ -165,6 +167,11 @@ impl ShardLoads {
         own.pause_ns_max.fetch_max(pause_ns, Relaxed);
     }
 
+    /// The statistics of all shards, in their order.
+    pub fn all_stats(&self, now: Nanos) -> impl Iterator<Item = MoveStats> {
+        (0..).zip(self.shards.iter()).map(move |(shard, _)| self.stats(shard, now))
+    }
+
     pub(crate) fn stats(&self, shard: ShardId, now: Nanos) -> MoveStats {
         let own = self.of(shard);
         MoveStats {
@@ -189,7 +196,7 @@ mod tests {
             loads.set(0, at(second - 1)..at(second), if second > 2 { 1.0 } else { 0.8 });
             loads.set(2, at(second - 1)..at(second), 0.6);
             let expected = if second >= 6 { &[1, 3][..] } else { &[] };
-            assert_eq!(loads.relief_for(0, at(second)), expected, "{second}");
+            assert_eq!(Vec::from_iter(loads.relief_for(0, at(second))), expected, "{second}");
         }
         assert_eq!((loads.get(0, at(11)), loads.get(0, at(12))), (1.0, 0.0));
     }

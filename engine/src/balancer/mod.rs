@@ -18,7 +18,7 @@ use crate::shard::handover::call::{
     AwaitLoad, CountReplicas, Depart, Departed, ForgetOffsets, HoldMetadata, MeasureWork,
     MeasuredWork, PrepareDeparture, SaveOffsets,
 };
-use crate::shard::stats::MoveReason;
+use crate::shard::stats::{MoveReason, ShardMove};
 
 /// After a pause that has moved nothing, a shard gives no partitions away for so many times as long.
 const FAILURE_REST_FACTOR: u64 = 20;
@@ -193,8 +193,9 @@ impl Balancer {
         partitions: &[Costed],
         reason: MoveReason,
     ) -> bool {
-        let (client, mut numbers, mut moved) = (self.client.clone(), Vec::new(), 0);
+        let (client, mut numbers) = (self.client.clone(), Vec::new());
         let load = client.signals().loads.get(from, client.env().now());
+        let (mut moved, mut pause_ns) = (0, 0);
         for group in in_groups(partitions, reason == MoveReason::Saturated) {
             if self.resting_until.get(&from).is_some_and(|until| client.env().now() < *until) {
                 break;
@@ -209,7 +210,7 @@ impl Balancer {
                 );
                 numbers.push(self.moves);
             }
-            moved += departed.partitions;
+            (moved, pause_ns) = (moved + departed.partitions, departed.pause_ns.max(pause_ns));
             if departed.partitions == 0 && reason != MoveReason::Shuffled {
                 let now = client.env().now();
                 self.resting_until
@@ -221,6 +222,16 @@ impl Balancer {
         if moved == 0 {
             return false;
         }
+        let time_ms = client.env().wall_ms();
+        client.remember_move(ShardMove {
+            time_ms,
+            from,
+            to,
+            partitions: moved,
+            reason,
+            load,
+            pause_ns,
+        });
         if reason != MoveReason::Shuffled {
             let (reason, load_percent) = (reason.name(), (100.0 * load) as u64);
             tracing::info!(

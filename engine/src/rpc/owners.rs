@@ -13,9 +13,11 @@ use millrace_metadata::owners::{LastMove, Owners};
 use super::{Message, ShardClient};
 use crate::shard::call::{Call, Caller};
 use crate::shard::event::Event;
+use crate::shard::stats::ShardMove;
 
 /// Each shard remembers the owners of this many partitions.
 const CACHED_OWNERS_MAX: usize = PACKED_REPLICAS_MAX;
+const RECENT_MOVES_MAX: usize = 256;
 
 /// What the server keeps on the shard of a partition, and has to move with it.
 pub trait AttachedState {
@@ -93,10 +95,24 @@ impl ShardClient {
         self.0.attached_state.get().cloned()
     }
 
-    /// Notes that the running task has used a shard without [`Self::call`].
+    pub(crate) fn remember_move(&self, moved: ShardMove) {
+        let mut moves = self.0.recent_moves.borrow_mut();
+        if moves.len() == RECENT_MOVES_MAX {
+            moves.pop_front();
+        }
+        moves.push_back(moved);
+    }
+
+    /// The latest moves of the broker, the oldest first. Only shard 0 knows them.
+    #[must_use]
+    pub fn recent_moves(&self) -> Vec<ShardMove> {
+        self.0.recent_moves.borrow().iter().copied().collect()
+    }
+
+    /// Notes that the running task has used a shard without [`Self::call`]. Only the first 128 shards attract connections.
     #[inline]
     pub fn note_use(&self, shard: ShardId) {
-        self.0.used_shards.update(|bits| bits | 1 << (u32::from(shard) % u128::BITS));
+        self.0.used_shards.update(|bits| bits | 1_u128.unbounded_shl(shard.into()));
     }
 
     /// Takes a bit for each shard that tasks of this one have used since the last time.

@@ -1,7 +1,7 @@
 //! Counters and gauges of a shard.
 
 use millrace_coordinators::transaction::TransactionStats;
-use millrace_formats::types::TimestampMs;
+use millrace_formats::types::{ShardId, TimestampMs};
 use millrace_metadata::topics::NO_LEADER;
 
 use super::cleaner::CleanerStats;
@@ -54,6 +54,25 @@ impl MoveReason {
     }
 }
 
+/// Partitions that one decision of the balancer has moved.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct ShardMove {
+    /// When the last of them had arrived.
+    pub time_ms: TimestampMs,
+    /// The shard that they have left.
+    pub from: ShardId,
+    /// Their new shard.
+    pub to: ShardId,
+    /// How many they were.
+    pub partitions: usize,
+    /// Why they have moved.
+    pub reason: MoveReason,
+    /// The part of a core that their old shard had used.
+    pub load: f64,
+    /// The longest pause of one of them.
+    pub pause_ns: u64,
+}
+
 /// The load of a shard, and the partitions that have left it since the start.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct MoveStats {
@@ -67,6 +86,14 @@ pub struct MoveStats {
     pub pause_ns: u64,
     /// The longest one.
     pub pause_ns_max: u64,
+}
+
+impl MoveStats {
+    /// The part of a core that the shard has used lately.
+    #[must_use]
+    pub fn load(&self) -> f64 {
+        self.load_permille as f64 / 1e3
+    }
 }
 
 /// What an open partition takes without records, producers and indexes, including its metadata. Bytes.

@@ -27,6 +27,8 @@ pub enum Query {
     SlowRequests,
     /// The open transactions in partitions that the broker leads.
     Transactions,
+    /// The shards, and the latest moves between them.
+    Shards,
 }
 
 encoded! {
@@ -42,6 +44,8 @@ encoded! {
         pub transactions: Vec<OpenTransaction>,
         /// Whether rows or groups are missing because of a limit.
         pub is_truncated: bool,
+        pub shards: Vec<Shard>,
+        pub shard_moves: Vec<ShardMove>,
     }
 
     /// The state of a broker. Counters begin at its start.
@@ -320,6 +324,32 @@ encoded! {
         pub high_watermark: i64,
         /// Only known for the oldest transaction of the partition.
         pub started_ms: Option<i64>,
+    }
+
+    /// A shard of a broker. It is active if it has partitions.
+    #[derive(Serialize)]
+    pub struct Shard {
+        pub shard: u32,
+        pub log_dir: String,
+        pub partitions: u64,
+        pub connections: u64,
+        /// The part of a core that it has used lately.
+        pub load: f64,
+    }
+
+    /// Partitions that have moved to another shard for one reason.
+    #[derive(Serialize)]
+    pub struct ShardMove {
+        pub time_ms: i64,
+        pub from: u32,
+        pub to: u32,
+        pub partitions: u64,
+        /// Such as `saturated`.
+        pub reason: String,
+        /// That of their old shard.
+        pub load: f64,
+        /// The longest of their pauses.
+        pub pause_us: u64,
     }
 }
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use crossbeam_queue::ArrayQueue;
 use millrace_console::host::HostError;
 use millrace_console::report::{Answer, Query};
-use millrace_engine::boot::BrokerSignals;
+use millrace_engine::boot::{BrokerSignals, InventoryGuard};
 use millrace_formats::types::ShardId;
 
 use super::reports;
@@ -92,7 +92,12 @@ impl ConsoleQueues {
     }
 
     /// Asks all shards at once, and joins their parts on this thread.
+    #[expect(clippy::disallowed_methods, reason = "this is a thread of the console")]
     pub(super) fn report(&self, query: &Query) -> Result<Answer, HostError> {
+        let inventory = self.running()?.loads.begin_inventory();
+        for _ in (0..InventoryGuard::WAIT_MS_MAX).take_while(|_| inventory.must_wait()) {
+            std::thread::sleep(Duration::from_millis(1));
+        }
         let (query, mut all, mut parts) = (Arc::new(query.clone()), Vec::new(), Vec::new());
         for queue in self.shards.iter() {
             all.push(queue.push(Job::Report(Arc::clone(&query)), SHARD_TIMEOUT)?);
@@ -100,6 +105,7 @@ impl ConsoleQueues {
         for pending in all {
             parts.push(typed(pending.wait())?);
         }
+        drop(inventory);
         let node = self.node.get().and_then(Weak::upgrade);
         Ok(reports::join(node.as_deref(), &query, parts))
     }

@@ -22,6 +22,7 @@ mod quarantine;
 pub mod queue;
 mod quota_metrics;
 mod routes;
+mod shard_use;
 mod share_metrics;
 mod stages;
 pub(crate) mod stalled_writes;

@@ -33,6 +33,6 @@ pub(super) fn put_moves(out: &mut Exposition, reports: &[ShardReport]) {
     let help = "The part of a core that the shard has used in the last quarter of a second.";
     let mut family = out.family(MetricType::Gauge, "millrace_shard_load", help);
     for report in reports {
-        family.put(&[("shard", &report.shard)], report.stats.moves.load_permille as f64 / 1e3);
+        family.put(&[("shard", &report.shard)], report.stats.moves.load());
     }
 }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crossbeam_queue::ArrayQueue;
-use millrace_base::limits::HANDOVER_PAUSE_MS_MAX;
 use millrace_coordinators::group::stats::GroupStats;
+use millrace_engine::boot::InventoryGuard;
 use millrace_engine::shard::call::GetStats;
 use millrace_engine::shard::inventory::{
     CountMarkers, EstimateTimestamps, ListGroups, ListPartitions, PartitionStats,
@@ -154,8 +154,7 @@ impl AdminQueue {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        // If a move takes longer, a shard is stuck, which the replies show.
-        timeout(Duration::from_millis(2 * HANDOVER_PAUSE_MS_MAX), moved).await.ok();
+        timeout(Duration::from_millis(InventoryGuard::WAIT_MS_MAX), moved).await.ok();
         let mut replies = Vec::with_capacity(self.queues.len());
         for (shard, _) in (0..).zip(&self.queues) {
             let (reply, report) = oneshot::channel();

@@ -24,7 +24,9 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use millrace_config::admin::{ADMIN_REMOTE_ACCESS, RemoteAccess, TLS_NAME};
 use millrace_formats::text::escape::escape_utf16;
+use millrace_io::clock::monotonic;
 use millrace_mbeans::Dialect;
+use serde::Serialize;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
@@ -39,6 +41,7 @@ use super::health::{Health, lagging_replicas};
 use super::metrics::{controller_exposition, exposition, put_process};
 use super::prometheus::Exposition;
 use super::queue::{ReportContent, ShardReport, ShardUnresponsive};
+use super::shard_use::ShardUse;
 use super::stages::{StagesResponse, parse_since};
 use super::{AdminListener, AdminState, RunningBroker};
 use crate::deprecated::json::{Document, WithDeprecated};
@@ -76,6 +79,7 @@ pub(super) async fn serve(
     let mut router = Router::new()
         .route("/metrics", get(metrics).layer(Extension(page)))
         .route("/v1/stages", get(stages))
+        .route("/v1/shards", get(shards))
         .fallback(not_found)
         .layer(from_fn(connections::protect))
         .layer(from_fn_with_state(Arc::clone(&broker), login::require_login));
@@ -217,7 +221,10 @@ pub(super) fn is_loopback_host(host: &str) -> bool {
 }
 
 async fn not_found() -> Response {
-    plain_text(StatusCode::NOT_FOUND, "not found: use /livez, /readyz, /metrics or /v1/stages")
+    plain_text(
+        StatusCode::NOT_FOUND,
+        "not found: use /livez, /readyz, /metrics, /v1/stages or /v1/shards",
+    )
 }
 
 async fn livez(State(broker): State<Arc<AdminState>>) -> Response {
@@ -326,7 +333,21 @@ async fn stages(State(broker): State<Arc<AdminState>>, uri: Uri) -> Response {
         Err(refusal) => return refusal,
     };
     let answer = StagesResponse::new(broker.config.node_id, &serving.cluster_id, reports);
-    match serde_json::to_string(&WithDeprecated(Document::Stages, &answer)) {
+    json(&WithDeprecated(Document::Stages, &answer))
+}
+
+async fn shards(State(broker): State<Arc<AdminState>>) -> Response {
+    match broker.running.get() {
+        Some(running) => json(&ShardUse::new(&running.signals.loads, monotonic())),
+        None if broker.config.has_broker() => {
+            plain_text(StatusCode::SERVICE_UNAVAILABLE, &Health::current(&broker).message())
+        }
+        None => plain_text(StatusCode::NOT_FOUND, "not found: only brokers have shards"),
+    }
+}
+
+fn json(value: &impl Serialize) -> Response {
+    match serde_json::to_string(value) {
         // JSON requires escapes only for characters below U+0020.
         Ok(json) => {
             ([(header::CONTENT_TYPE, JSON)], escape_utf16(&json).into_owned()).into_response()

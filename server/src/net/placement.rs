@@ -53,13 +53,14 @@ impl Placement {
         loads: &ShardLoads,
     ) -> Option<ShardId> {
         let best = self.most_used(own, now)?;
-        let (relief, random) = (loads.relief_for(own, now), splitmix::mix(self.seed ^ now.0));
+        let relief = Vec::from_iter(loads.relief_for(own, now));
+        let random = splitmix::mix(self.seed ^ now.0);
         if !relief.is_empty() && random.is_multiple_of(RELIEF_ODDS) {
             self.is_displaced = true;
             return Some(relief[(random / RELIEF_ODDS) as usize % relief.len()]);
         }
         self.is_displaced = self.is_displaced && best != own && loads.lacks_room(best, now);
-        (best != own && !self.is_displaced && loads.relief_for(best, now).is_empty())
+        (best != own && !self.is_displaced && loads.relief_for(best, now).next().is_none())
             .then_some(best)
     }
 

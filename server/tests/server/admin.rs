@@ -129,10 +129,10 @@ fn produce_latency_is_reported_by_stage() {
         let count: u64 = buckets.iter().map(|bucket| number(&bucket[1])).sum();
         assert_eq!((count, number(&stage["count"])), (ROUNDS, ROUNDS), "{name}");
     }
-    // The shard of the connection counts, not those of the partitions.
+    // The shard of the connection counts, not those of the partitions. A new connection can move within four requests.
     let shards = report["shards"].as_array().unwrap();
     let counts: Vec<u64> = shards.iter().map(|s| number(&s["total"]["count"])).collect();
-    assert!(counts == [ROUNDS, 0] || counts == [0, ROUNDS], "{counts:?}");
+    assert!(counts[0] + counts[1] == ROUNDS && counts[0].min(counts[1]) <= 4, "{counts:?}");
 
     let slowest = report["slowest"].as_array().unwrap();
     assert!(slowest.len() >= ROUNDS.min(SLOW_REQUESTS_PER_SECOND as u64) as usize);

@@ -224,6 +224,7 @@ impl Query {
             Self::Throttles => vec![4],
             Self::SlowRequests => vec![5],
             Self::Transactions => vec![6],
+            Self::Shards => vec![7],
         }
     }
 
@@ -243,6 +244,7 @@ impl Query {
             4 => Some(Self::Throttles),
             5 => Some(Self::SlowRequests),
             6 => Some(Self::Transactions),
+            7 => Some(Self::Shards),
             _ => None,
         }
         .ok_or(Malformed)

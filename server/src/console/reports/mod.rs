@@ -2,11 +2,14 @@
 
 mod clients;
 mod periodic;
+mod shards;
 mod topology;
 
 use std::sync::Arc;
 
-use millrace_console::report::{Answer, Client, OpenTransaction, Query, Unread, UnreadOffsets};
+use millrace_console::report::{
+    Answer, Client, OpenTransaction, Query, Shard, ShardMove, Unread, UnreadOffsets,
+};
 use millrace_engine::shard::call::GetProducers;
 use millrace_formats::types::{Clock, Nanos, TimestampMs, TopicPartition};
 use millrace_io::Env;
@@ -33,6 +36,8 @@ pub(super) struct Part {
     unread: Vec<(usize, UnreadRecords)>,
     clients: Vec<(Arc<Client>, Rows)>,
     transactions: Vec<OpenTransaction>,
+    shard: Option<Shard>,
+    shard_moves: Vec<ShardMove>,
     is_truncated: bool,
 }
 
@@ -53,6 +58,8 @@ pub(super) async fn of_shard(broker: &Broker, query: &Query) -> Part {
         unread: Vec::new(),
         clients: Vec::new(),
         transactions: Vec::new(),
+        shard: None,
+        shard_moves: Vec::new(),
         is_truncated: false,
     };
     match query {
@@ -64,6 +71,10 @@ pub(super) async fn of_shard(broker: &Broker, query: &Query) -> Part {
         }
         Query::Unread(offsets) => add_unread(broker, offsets, &mut part).await,
         Query::Transactions => add_transactions(broker, &mut part).await,
+        Query::Shards => {
+            (part.shard, part.shard_moves) =
+                (Some(shards::own(broker).await), shards::moves(broker));
+        }
         Query::Clients(_) | Query::Denials | Query::Throttles | Query::SlowRequests => {
             part.is_truncated = broker.activity.is_incomplete(now);
             visit_clients(broker, &mut clients::copier(query, &mut part)).await;
@@ -152,6 +163,12 @@ pub(super) fn join(node: Option<&AdminState>, query: &Query, parts: Vec<Part>) -
         }
         Query::Transactions => {
             parts.into_iter().for_each(|it| answer.transactions.extend(it.transactions))
+        }
+        Query::Shards => {
+            for part in parts {
+                answer.shards.extend(part.shard);
+                answer.shard_moves.extend(part.shard_moves);
+            }
         }
         Query::SlowRequests => answer.slow_requests = clients::slow_requests(&parts),
         Query::Clients(_) | Query::Denials | Query::Throttles => {

@@ -61,7 +61,15 @@ fn the_admin_port_serves_only_probes_without_a_login() {
     let broker = start("admin-login", &settings);
     let status = |path, login| get(&broker, &chain, path, login)[9..12].to_owned();
     assert_eq!(status("/livez", None), "200");
-    for path in ["/metrics", "/v1/stages", "/", "/livez/../metrics", "/metrics?/livez", "/livez/"] {
+    for path in [
+        "/metrics",
+        "/v1/stages",
+        "/v1/shards",
+        "/",
+        "/livez/../metrics",
+        "/metrics?/livez",
+        "/livez/",
+    ] {
         assert_eq!(status(path, None), "401", "{path}");
     }
     for login in ["ops:s3cr3t", "ops:s3cr3t2", "stranger:", "ops"] {

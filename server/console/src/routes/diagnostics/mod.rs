@@ -3,6 +3,7 @@
 mod clients;
 mod mirrors;
 mod refusals;
+mod shards;
 mod transactions;
 
 use millrace_client::clock;
@@ -21,6 +22,8 @@ pub(super) const ROUTES: &[Route] = &[
     Route::get("diagnostics/throttles", refusals::throttles),
     Route::get("diagnostics/transactions", transactions::list),
     Route::get("diagnostics/mirrors", mirrors::list),
+    Route::get("diagnostics/shards", shards::list),
+    Route::get("diagnostics/shard-moves", shards::moves),
 ];
 
 const CLIENT_COLUMNS: &[Column<Client>] = &[

@@ -96,3 +96,29 @@ export interface MirroredPartition {
   lag_ms: number | null;
   problem: string | null;
 }
+
+/** GET diagnostics/shards */
+export interface Shard {
+  broker: number;
+  shard: number;
+  log_dir: string;
+  /** The shard is active if it has any. */
+  partitions: number;
+  connections: number;
+  /** The part of a core that it has used in the last quarter of a second. */
+  load: number;
+}
+
+/** GET diagnostics/shard-moves */
+export interface ShardMove {
+  broker: number;
+  time_ms: number;
+  from: number;
+  to: number;
+  partitions: number;
+  reason: string;
+  /** That of the old shard before the move. */
+  load: number;
+  /** The longest that calls for one of the partitions have waited. */
+  pause_us: number;
+}

@@ -3,6 +3,7 @@
 import { Page, Tabs } from "../../ui";
 import { Mirrors } from "./mirrors";
 import { Denials, Throttles } from "./refusals";
+import { Shards } from "./shards";
 import { SlowRequests } from "./slow";
 import { Transactions } from "./transactions";
 
@@ -12,6 +13,7 @@ const TABS = [
   { id: "throttles", label: "Throttles", render: () => <Throttles /> },
   { id: "transactions", label: "Open transactions", render: () => <Transactions /> },
   { id: "mirrors", label: "Mirrors", render: () => <Mirrors /> },
+  { id: "shards", label: "Shards", render: () => <Shards /> },
 ];
 
 export function DiagnosticsPage() {

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::clock::Clock;
 use crate::result::SCHEMA;
+use crate::stages::shard_use::ShardSample;
 use crate::sys;
 
 pub const KIND: &str = "sweep";
@@ -42,6 +43,9 @@ pub struct SweepPoint {
     pub target: usize,
     /// By name. Figures that no run has are left out.
     pub figures: BTreeMap<String, SweepFigure>,
+    /// Of its runs, one after the other.
+    #[serde(default)]
+    pub shard_use: Vec<ShardSample>,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -8,6 +8,7 @@ use crate::measure::latency::LatencySummary;
 use crate::result::RunResult;
 use crate::result::rates::{batch_bytes_per_s, cpu_s_per_gb, throughput};
 use crate::stages::overhead::Overhead;
+use crate::stages::shard_use;
 use crate::sweep::{Sweep, SweepFigure, SweepPoint, SweptWorkload};
 use crate::units::format::number;
 
@@ -64,6 +65,12 @@ pub const FIGURES: &[FigureKind] = &[
         column: "wake-ups",
         title: "Wake-ups of shards per request",
         read: |run| Some(overhead(run)?.wake_ups),
+    },
+    FigureKind {
+        name: "active_shards",
+        column: "active",
+        title: "Active shards at the end of a run",
+        read: |run| Some(run.shards.last()?.active.into()),
     },
     FigureKind {
         name: "read_per_delivered_byte",
@@ -134,7 +141,12 @@ pub fn add(workload: &mut SweptWorkload, shards: u16, targets: &[String], runs: 
             Some((kind.name.to_owned(), SweepFigure { median: median(&runs)?, runs }))
         };
         let figures = FIGURES.iter().filter_map(figure).collect();
-        workload.points.push(SweepPoint { shards, target, figures });
+        let (mut samples, mut offset_s) = (Vec::new(), 0.0);
+        for run in runs {
+            shard_use::append(&mut samples, &run.shards, offset_s);
+            offset_s += run.seconds.last().map_or(0.0, |second| second.at_s);
+        }
+        workload.points.push(SweepPoint { shards, target, figures, shard_use: samples });
         workload.notes.extend(
             caveats(runs).map(|text| format!("{name} at millrace.shards={shards}: {text}")),
         );
@@ -152,7 +164,7 @@ pub fn lines(sweep: &Sweep) -> Vec<String> {
     let mut lines = Vec::new();
     for workload in &sweep.workloads {
         let mut rows = vec![row(["shards", "target"], |kind| kind.column.to_owned())];
-        for SweepPoint { shards, target, figures } in &workload.points {
+        for SweepPoint { shards, target, figures, .. } in &workload.points {
             let cell = |kind: &FigureKind| {
                 figures.get(kind.name).map(|it| number(it.median)).unwrap_or_default()
             };

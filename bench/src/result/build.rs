@@ -100,6 +100,7 @@ impl RunResult {
             phases: phase_summaries(recorder),
             produce_stages: stages.and_then(ProduceBreakdown::of),
             fetch_stages: stages.and_then(fetch_stages),
+            shards: stages.map(|it| it.shards.clone()).unwrap_or_default(),
             baseline: None,
             latency_quantiles: LatencyQuantiles {
                 produce: quantiles(&recorder.produce),

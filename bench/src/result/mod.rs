@@ -16,6 +16,7 @@ use crate::measure::latency::LatencySummary;
 use crate::measure::second_stats::SecondStats;
 use crate::stages::fetch_breakdown::FetchBreakdown;
 use crate::stages::produce_breakdown::ProduceBreakdown;
+use crate::stages::shard_use::ShardSample;
 use crate::target::disk_limit::DiskLimit;
 use crate::target::durability::Durability;
 use crate::workload::WorkloadSummary;
@@ -64,6 +65,9 @@ pub struct RunResult {
     /// Null if the broker does not report stage times.
     pub produce_stages: Option<ProduceBreakdown>,
     pub fetch_stages: Option<FetchBreakdown>,
+    /// Of the same broker.
+    #[serde(default)]
+    pub shards: Vec<ShardSample>,
     pub baseline: Option<Baseline>,
     pub latency_quantiles: LatencyQuantiles,
     pub seconds: Vec<SecondStats>,

@@ -13,6 +13,7 @@ pub mod poller;
 pub mod produce_breakdown;
 pub mod replication;
 pub mod response;
+pub mod shard_use;
 pub mod window;
 
 /// Why there are no stage times. `None` if the user cannot do anything about it.

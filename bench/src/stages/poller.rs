@@ -1,5 +1,5 @@
 //! Reads the stage times in a thread of its own: at both ends of the measured window, and regularly in between, because
-//! the broker keeps its slowest requests only for a limited time.
+//! the broker keeps its slowest requests only for a limited time. While it waits, it samples the use of the shards.
 
 use std::ops::Range;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::UnavailableReason;
 use super::response::{SlowRequestEntry, StagesResponse, get_stages};
+use super::shard_use::ShardSampler;
 use super::window::StageWindow;
 use crate::client::setup::Target;
 use crate::clock::Clock;
@@ -15,6 +16,8 @@ use crate::clock::Clock;
 pub const ADMIN_LISTENER_SETTING: &str = "millrace.admin.listener";
 /// The broker keeps its slowest requests for a minute.
 const POLL_INTERVAL: Duration = Duration::from_secs(45);
+/// Shards measure their load at this interval.
+const SAMPLE_INTERVAL_NS: u64 = 250_000_000;
 
 pub struct StagePoller {
     stop: Sender<()>,
@@ -28,6 +31,8 @@ struct PollTask {
     window_ns: Range<u64>,
     warmup_ns: u64,
     stopped: Receiver<()>,
+    shards: ShardSampler,
+    next_sample_ns: u64,
 }
 
 impl StagePoller {
@@ -49,7 +54,18 @@ impl StagePoller {
         let address = admin_address(setting, bootstrap).map_err(Some)?;
         let (stop, stopped) = channel();
         let cluster = target.cluster_id.clone();
-        let task = PollTask { address, cluster, clock, window_ns, warmup_ns, stopped };
+        let (shards, next_sample_ns) =
+            (ShardSampler::default(), window_ns.start.saturating_sub(warmup_ns));
+        let task = PollTask {
+            address,
+            cluster,
+            clock,
+            window_ns,
+            warmup_ns,
+            stopped,
+            shards,
+            next_sample_ns,
+        };
         let thread = Builder::new().name("stages".to_owned()).spawn(move || task.run());
         let thread = thread
             .map_err(|error| Some(format!("no stage times: cannot start a thread: {error}")))?;
@@ -88,7 +104,7 @@ fn admin_address(setting: &str, bootstrap: &str) -> Result<String, String> {
 }
 
 impl PollTask {
-    fn run(self) -> Result<StageWindow, String> {
+    fn run(mut self) -> Result<StageWindow, String> {
         if !self.sleep_until(self.window_ns.start) {
             return Err("the run ended during the warm-up".into());
         }
@@ -104,7 +120,8 @@ impl PollTask {
             last_ns = to.now_ns;
             slowest.append(&mut to.slowest);
             if is_last {
-                return StageWindow::between((&from, from_ns as f64 / 1e9), &to, slowest);
+                let window = StageWindow::between((&from, from_ns as f64 / 1e9), &to, slowest)?;
+                return Ok(StageWindow { shards: self.shards.samples, ..window });
             }
         }
     }
@@ -122,12 +139,19 @@ impl PollTask {
     }
 
     /// Returns `false` if the run ended before `at_ns`.
-    fn sleep_until(&self, at_ns: u64) -> bool {
+    fn sleep_until(&mut self, at_ns: u64) -> bool {
         loop {
-            let left = at_ns.saturating_sub(self.clock.now_ns());
-            if left == 0 {
+            let now_ns = self.clock.now_ns();
+            if now_ns >= at_ns {
                 return true;
             }
+            if now_ns >= self.next_sample_ns {
+                let at_s = (now_ns + self.warmup_ns - self.window_ns.start) as f64 / 1e9;
+                let has_answered = self.shards.take(&self.address, at_s);
+                self.next_sample_ns =
+                    if has_answered { now_ns + SAMPLE_INTERVAL_NS } else { u64::MAX };
+            }
+            let left = at_ns.min(self.next_sample_ns).saturating_sub(self.clock.now_ns());
             match self.stopped.recv_timeout(Duration::from_nanos(left)) {
                 Err(RecvTimeoutError::Timeout) => {}
                 Ok(()) | Err(RecvTimeoutError::Disconnected) => return false,

@@ -5,6 +5,7 @@ use super::interval_histogram::{IntervalHistogram, interval_histograms};
 use super::overhead::Overhead;
 use super::replication::ReplicationTotals;
 use super::response::{SlowRequestEntry, StagesResponse};
+use super::shard_use::{self, ShardSample};
 
 const SLOW_REQUESTS_MAX: usize = 4_096;
 
@@ -21,6 +22,8 @@ pub struct StageWindow {
     /// `None` if the broker does not report it.
     pub overhead: Option<Overhead>,
     pub replication: ReplicationTotals,
+    /// They include the warm-up.
+    pub shards: Vec<ShardSample>,
 }
 
 impl StageWindow {
@@ -45,6 +48,7 @@ impl StageWindow {
             total: IntervalHistogram::between(&from.merged.total, &to.merged.total),
             slowest,
             begin_ns: from.now_ns,
+            shards: Vec::new(),
             overhead: to.overhead.zip(from.overhead).map(|(to, from)| to.zip(from, |a, b| a - b)),
             replication: to.replication.zip(from.replication, u64::saturating_sub),
             fetch: from
@@ -74,6 +78,7 @@ impl StageWindow {
             histogram.merge(more);
         }
         self.total.merge(&other.total);
+        shard_use::append(&mut self.shards, &other.shards, offset_s);
         self.replication = self.replication.zip(other.replication, u64::saturating_add);
         self.overhead =
             self.overhead.zip(other.overhead).map(|(own, more)| own.zip(more, |a, b| a + b));

@@ -100,6 +100,29 @@ function overTime(runs, series, name, log, wide) {
   return make("div", {}, legend(lines.map((line) => [line.title, line.stroke, line.dashed])), plot.svg);
 }
 
+// The active shards of a broker and their load over time, with a dot where partitions have moved.
+function shardUse(samples = []) {
+  if (samples.length < 2) return null;
+  const lines = [
+    ["active shards", ({ active }) => active],
+    ["cores of all shards", ({ loads }) => loads.reduce((sum, load) => sum + load, 0)],
+    ["cores of the busiest", ({ loads }) => Math.max(0, ...loads), true],
+  ].map(([name, read, dashed], index) => ({ name, dashed, stroke: colour(index), points: samples.map((sample) => [sample.at_s, read(sample)]) }));
+  const end = samples.at(-1).at_s, high = lines.flatMap(({ points }) => points).reduce((most, [, y]) => Math.max(most, y), 1);
+  const plot = new Plot(plotWidth(), 220, { from: 0, to: end }, { from: 0, to: high * 1.08 });
+  plot.axes(linear(end, (value) => trim(value)), linear(high, (value) => trim(value)), TIME_AXIS);
+  lines.forEach(({ points, stroke, dashed }) => plot.line(points, stroke, dashed));
+  const reasons = [...new Set(samples.flatMap((sample) => Object.keys(sample.moved_partitions)))];
+  const fill = (reason) => colour(lines.length + reasons.indexOf(reason));
+  for (const { at_s, active, moved_partitions } of samples) {
+    plot.svg.append(...Object.entries(moved_partitions).map(([reason, partitions]) =>
+      make("circle", { cx: plot.px(at_s), cy: plot.py(active), r: 4, style: `fill:${fill(reason)}` },
+        make("title", {}, `${trim(at_s)} s: ${count(partitions)} partitions moved (${reason})`))));
+  }
+  return make("div", {}, legend(lines.map(({ name, stroke, dashed }) => [name, stroke, dashed])),
+    barLegend(reasons.map((reason) => [`move: ${reason}`, 0, fill(reason)])), plot.svg);
+}
+
 // One figure of a sweep against the shards: a line through the medians of each target, and a dot for each run.
 function overShards(targets, allPoints, name) {
   const points = allPoints.filter(({ figures }) => figures[name]);

@@ -256,6 +256,7 @@ function cards() {
         "From the arrival of a request to its response, for all clients of the broker. With replicas, the times for writes include the wait for the followers."),
       card(`Broker time of Fetch requests by stage${name}`, fetchStages(run), true,
         "Without the time that requests waited for new records, because consumers ask for that."),
+      card(`Shards${name}`, shardUse(run.result.shards)),
       card(`Phases${name}`, phases(run), true));
   }
   add(
@@ -289,7 +290,10 @@ function sweepCards() {
     const medians = table(["target", "shards", ...kinds.map(({ column }) => column)], points.map(({ target, shards, figures }) =>
       [sweep.targets[target], String(shards), ...kinds.map(({ name }) => count(figures[name]?.median))]));
     return [card(title, make("div", {}, make("p", {}, sentences(description)), list(notes), make("details", {}, make("summary", {}, "Medians"), medians)), true),
-      ...kinds.map((kind) => card(kind.title, overShards(sweep.targets, points, kind.name)))];
+      ...kinds.map((kind) => card(kind.title, overShards(sweep.targets, points, kind.name))),
+      ...points.filter(({ shards }) => shards > 1).map(({ target, shards, shard_use }) =>
+        card(`Use of ${shards} shards by ${sweep.targets[target]}`, shardUse(shard_use), false, "The runs follow each other, with their warm-ups."))
+        .filter((plot) => plot)];
   });
   return make("div", {}, ...[[method], ...sections].map((parts) => make("div", { class: "cards" }, ...parts)));
 }

@@ -11,7 +11,7 @@ from . import backup, cluster_log_dirs, cluster_tools, controllers, features, sa
 from . import cluster_backup, combined_backup, combined_failures, controller_refusals, controller_surroundings  # noqa: F401
 from . import packages, released_names, releases, shared_flushes, versions, wal_dirs  # noqa: F401
 from . import chart, chart_cluster, chart_values, commands, commands_compared, examples, image  # noqa: F401
-from . import image_conventions, installs, machines, many_shards  # noqa: F401
+from . import image_conventions, installs, machines, many_shards, moving_shards  # noqa: F401
 from . import consumer_protocol, exactly_once, quotas, streams_groups, transactions  # noqa: F401
 from . import kafka_brokers, secured_bad_input, secured_clients, secured_cluster  # noqa: F401
 from . import commands_access, commands_cluster  # noqa: F401

@@ -15,7 +15,7 @@ from .commands_json import expect_equal
 from .console_groups import ONLY, SAMPLING, eventually
 
 TOPIC = "orders.eu"
-DIAGNOSTICS = [f"diagnostics/{name}" for name in ("clients", "slow-requests", "denials", "throttles", "transactions")]
+DIAGNOSTICS = [f"diagnostics/{name}" for name in ("clients", "slow-requests", "denials", "throttles", "transactions", "shards", "shard-moves")]
 
 
 def run(context: Context, command: str) -> None:
@@ -155,6 +155,7 @@ def cluster_figures(context: Context) -> None:
         expect_equal([(it["brokers"], it["seen"]["records"]) for it in alice.get("diagnostics/clients")["items"]], [([1, 2, 3], 30)])
         expect_equal([[it["transactional_id"] for it in user.get("diagnostics/transactions")["items"]] for user in (admin, alice, bob)],
                      [["it's open"], [None], []])
+        expect_equal([{it["broker"] for it in user.get("diagnostics/shards")["items"]} for user in (admin, alice)], [{1, 2, 3}, set()])
         expect_refusals(admin, alice, bob)
         for route in ("overview", "topics", *DIAGNOSTICS):
             text = json.dumps(alice.get(route))

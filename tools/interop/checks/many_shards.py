@@ -11,76 +11,20 @@ from contextlib import suppress
 from pathlib import Path
 
 import kafka_node
-from check import FRESH, IS_LONG, SEED, Context, check, expect
+from check import SEED, Context, check, expect
 from cluster import Cluster, CombinedCluster, Node
 from credentials import Authority
 
 from target import Broker
 
 from . import confluent, wire
-from .applications import JavaMember
-from .cluster import NEEDS, SETTINGS, TOPIC, Load, compare_replicas, wait_in_sync
-from .controllers import IDS, OPTIONS, three_nodes, wait_for_brokers
-from .expected_state import parse
+from .cluster import SETTINGS, TOPIC
+from .controllers import OPTIONS, three_nodes
 from .secured import Login, password
 from .secured_cluster import secure_as_documented
 
-SHARDS = 15
 INIT_PRODUCER_ID = 22
 IDLE_SECONDS = 5
-
-
-def replay(context: Context, load: Load) -> int:
-    """Reads librdkafka's topic from its start, and expects all that had been consumed before, in order. Returns the number of records."""
-    known = [len(consumed) for consumed in load.expected.consumed]
-    found = confluent.read_partitions(context, TOPIC, len(known))
-    for partition, records in enumerate(found):
-        numbers = [parse(value) for _, value in records]
-        wanted = [(partition, number) for number in range(max(len(records), known[partition]))]
-        expect(numbers == wanted, f"the replay of partition {partition} has {numbers}, expected {len(wanted)} records in order")
-    return sum(map(len, found))
-
-
-def expect_all_read(member: JavaMember, numbers: set[int]) -> None:
-    def missing() -> set[int]:
-        member.update()
-        return numbers - member.seen
-
-    confluent.until(lambda: not missing(), lambda: f"{member.name} has not read {sorted(missing())[:10]}", 120)
-    member.close()
-
-
-@check("many shards: three brokers with 15 shards and two log directories lose nothing of Java and librdkafka across moves and a SIGKILL",
-       needs=NEEDS, stage=FRESH, targets=("millrace",), seconds=400, quick=False)
-def main_job(context: Context) -> None:
-    with three_nodes(context, {**SETTINGS, "millrace.shards": SHARDS, "millrace.shards.shuffle.ms": 20}) as cluster, ThreadPoolExecutor() as pool:
-        for node in cluster.nodes:
-            node.add_log_dir()
-        cluster.start()
-        wait_for_brokers(cluster)
-        load = Load(context, 1, partitions=3 * SHARDS)
-        members = [JavaMember(context, "tail", "java", "consumer")]
-        confluent.until(lambda: members[0].update() or members[0].seen, "Java's consumer gets no records", 120)
-        load.expect_progress("start", 60)
-        for node in cluster.nodes if IS_LONG else [cluster.active_controller()]:
-            replayed = pool.submit(replay, context, load)
-            node.kill()
-            load.expect_progress(f"SIGKILL of broker {node.id}", 60)
-            node.start()
-            wait_in_sync(context, f"restart of broker {node.id}", 90)
-            context.note(f"{replayed.result()} records replayed during the kill")
-        members.append(JavaMember(context, "replay", "java", "classic"))
-        load.expect_progress("end", 60)
-        load.producer.finish()
-        confluent.until(lambda: list(map(len, load.expected.consumed)) == load.expected.sent, "librdkafka does not reach the tail", 90)
-        load.finish()
-        for member in members:
-            expect_all_read(member, set(load.java.acked))
-        wait_in_sync(context, "end")
-        codes = cluster.stop()
-        expect(codes == dict.fromkeys(IDS, 0), f"exit codes: {codes}")
-        expect(all(any(path.glob(f"{TOPIC}-*")) for node in cluster.nodes for path in node.log_dirs), "a log directory is not used")
-        compare_replicas(context, cluster)
 
 
 def metric(node: Node, name: str, label: str = "") -> list[int]:

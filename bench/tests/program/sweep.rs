@@ -19,6 +19,10 @@ fn sweep_has_the_counts_of_each_number_of_shards_that_starts() {
     let messages = [0, 1].map(|at| median(at, "cross_shard_messages_per_request"));
     assert!(messages[0] == Some(0.0) && messages[1] > Some(0.0), "{text}");
     assert!(median(1, "response_kib") > Some(0.0), "{text}");
+    assert_eq!(median(1, "active_shards"), Some(1.0), "{text}");
+    let samples = points[1]["shard_use"].as_array().unwrap();
+    let times = Vec::from_iter(samples.iter().map(|it| it["at_s"].as_f64().unwrap()));
+    assert!(times.is_sorted() && times.last() >= Some(&1.0), "{times:?}");
 
     let page = format!("{}/again.html", out.as_str());
     let again =

@@ -149,8 +149,8 @@ def sweep_page(context: Context) -> None:
           "--data-dir", context.work / "data", "--out", out, seconds=180)
     with Browser() as browser:
         drawn = {title: card["drawn"] for title, card in cards(context, browser, out / "report.html", "dark").items() if card["charts"]}
-    # Each plot has a line, and a dot for each of the four runs.
-    expect(list(drawn.values()) == [5] * 10, f"shapes by plot: {drawn}")
+    # Each plot of a figure has a line, and a dot for each of the four runs. The use of the shards has three lines.
+    expect(list(drawn.values()) == [5] * 11 + [3], f"shapes by plot: {drawn}")
 
 
 def distribution(log, tag, out):

@@ -4,6 +4,7 @@
 
 use std::collections::VecDeque;
 
+use millrace_base::limits::LOAD_SAMPLE_MS;
 use millrace_formats::types::Nanos;
 
 use crate::shard::stats::MoveReason;
@@ -52,8 +53,9 @@ pub(super) enum Plan {
 pub(super) struct Policy {
     /// By shard, its last loads since it has given or taken work, the newest first.
     samples: Vec<VecDeque<f64>>,
-    /// Since when fewer shards would have been enough, and how many.
-    calm: Option<(Nanos, usize)>,
+    /// For how many milliseconds fewer shards would have been enough, and how many. Only samples count, because a suspended process has
+    /// not seen its load.
+    calm: Option<(u64, usize)>,
     calm_ms: u64,
     packed: Option<Nanos>,
     previous_sum: f64,
@@ -77,7 +79,7 @@ impl Policy {
             samples.truncate(UNEVEN_SAMPLES - 1);
             samples.push_front(*load);
         }
-        if let Some(shards) = self.calm_for(now, loads.iter().sum(), bounds) {
+        if let Some(shards) = self.calm_for(loads.iter().sum(), bounds) {
             (self.calm, self.packed) = (None, Some(now));
             self.samples.iter_mut().for_each(VecDeque::clear);
             return vec![Plan::Pack(shards)];
@@ -99,14 +101,14 @@ impl Policy {
     }
 
     /// The number of shards that would have been enough for long, if it is lower than that of the active ones.
-    fn calm_for(&mut self, now: Nanos, sum: f64, bounds: Bounds) -> Option<usize> {
+    fn calm_for(&mut self, sum: f64, bounds: Bounds) -> Option<usize> {
         // A single sample may be that of a checkpoint.
         let sum = sum.min(std::mem::replace(&mut self.previous_sum, sum));
         let needed = if sum <= PACKED_ON_ONE { 1 } else { (sum / PACKED).ceil() as usize };
         let needed = needed.min(bounds.most).max(bounds.fewest);
-        let (since, most) = self.calm.unwrap_or((now, needed));
-        self.calm = (needed < bounds.active).then_some((since, most.max(needed)));
-        self.calm.filter(|_| now.ms_since(since) >= self.calm_ms).map(|(_, most)| most)
+        let (ms, most) = self.calm.unwrap_or((0, needed));
+        self.calm = (needed < bounds.active).then_some((ms + LOAD_SAMPLE_MS, most.max(needed)));
+        self.calm.filter(|_| ms >= self.calm_ms).map(|(_, most)| most)
     }
 
     /// Pairs the busiest shards with the least busy ones, or with shards that sleep.
@@ -159,8 +161,6 @@ impl Policy {
 
 #[cfg(test)]
 mod tests {
-    use millrace_base::limits::LOAD_SAMPLE_MS;
-
     use super::*;
 
     /// Returns each plan with its second. `total` has the load at a second, which the active shards share equally.

@@ -16,7 +16,8 @@ const URGENT_WORKING_MAX: usize = 32;
 const TOGETHER_MAX: usize = 256;
 
 /// Chooses about this share of a shard's work, or nothing if no choice comes near it. Requests mostly name partitions of one topic, so
-/// topics stay whole if they can.
+/// topics stay whole if they can. Otherwise similar partitions alternate between the shards: a client that takes them in turn would
+/// leave one shard idle while all its requests wait for the other.
 pub(super) fn select(measured: &MeasuredWork, share: f64) -> Vec<Costed> {
     let wanted = (measured.total as f64 * share) as u64;
     let sum = |partitions: &[Costed]| partitions.iter().map(|(_, work)| work).sum::<u64>();
@@ -33,11 +34,15 @@ pub(super) fn select(measured: &MeasuredWork, share: f64) -> Vec<Costed> {
         }
     }
     let mut smallest: Option<Costed> = None;
+    let nearly = if taken < enough { wanted - wanted / 32 } else { 0 };
     for topic in others {
         let mut working = Vec::from_iter(topic.iter().copied().filter(|(_, work)| *work > 0));
-        working.sort_by_key(|(_, work)| Reverse(*work));
+        let largest = working.iter().map(|(_, work)| *work).max().unwrap_or(0);
+        working.sort_by_key(|(id, work)| {
+            ((largest / work).ilog2(), id.partition.cast_unsigned().reverse_bits())
+        });
         for partition in working {
-            if taken < enough && taken + partition.1 <= most {
+            if taken + partition.1 / 2 < nearly && taken + partition.1 <= most {
                 taken += partition.1;
                 chosen.push(partition);
             } else if smallest.is_none_or(|(_, work)| partition.1 < work) {
@@ -107,8 +112,15 @@ mod tests {
     #[test]
     fn topics_stay_whole_unless_that_leaves_the_shards_uneven() {
         assert_eq!(half_of(&[&[100, 100, 0], &[100, 110], &[0]]), [(1, 0), (1, 1)]);
-        assert_eq!(half_of(&[&[100, 100, 100, 100], &[0]]), [(0, 0), (0, 1)]);
+        assert_eq!(half_of(&[&[100, 100, 100, 100], &[0]]), [(0, 0), (0, 2)]);
         assert_eq!(half_of(&[&[100, 130]]), [(0, 0)]);
+    }
+
+    #[test]
+    fn similar_partitions_are_divided_evenly_and_alternate() {
+        let mut chosen = half_of(&[&[110, 115, 110, 90, 110, 95, 105, 90, 110, 100, 90, 95]]);
+        chosen.sort_unstable();
+        assert_eq!(chosen, [0, 2, 4, 6, 8, 10].map(|partition| (0, partition)));
     }
 
     #[test]

@@ -71,6 +71,8 @@ pub struct Row {
 
 /// What one side of a row runs.
 pub struct SidePlan {
+    /// In messages.
+    pub name: String,
     pub target: TargetSpec,
     pub args: CompareArgs,
     pub section: RowSection,
@@ -159,7 +161,13 @@ impl RowScenario {
             (args.start.broker_core, args.client_core) = (None, None);
         }
         let retention = args.headline.then(|| Retention::apply(&mut args.load, args.retention));
-        Ok(SidePlan { target: target.clone(), args, section: self.section.clone(), retention })
+        Ok(SidePlan {
+            name: target.name(),
+            target: target.clone(),
+            args,
+            section: self.section.clone(),
+            retention,
+        })
     }
 
     pub fn to_row(&self, [first, second]: &[TargetSpec; 2]) -> Row {

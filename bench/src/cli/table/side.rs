@@ -145,10 +145,6 @@ impl Side {
         Ok(())
     }
 
-    pub fn has_broker(&self) -> bool {
-        self.running.is_some()
-    }
-
     /// Returns whether the broker has served an earlier row.
     fn ensure_broker(&mut self, plan: &SidePlan) -> Result<bool, StartError> {
         let start = plan.args.start.clone().for_target(&plan.target);

@@ -23,8 +23,15 @@ const DEFAULT_SCENARIOS: [&str; 3] = ["wide-app", "wide-tail", "wide-replay"];
 
 struct ScenarioPlan {
     title: String,
-    /// Each number of shards, with a plan for each target.
-    steps: Vec<(u16, Vec<SidePlan>)>,
+    counts: Vec<u16>,
+    brokers: Vec<(Place, SidePlan)>,
+}
+
+/// The points of the sweep that a broker measures.
+struct Place {
+    target: usize,
+    /// Kafka has no shards, so one broker stands for all numbers.
+    shards: Option<u16>,
 }
 
 /// `flags` is the command line that `args` was parsed from, without the program and the command.
@@ -56,10 +63,9 @@ pub fn execute(
     if targets.len() > 1 {
         scenario_table::header().iter().for_each(|line| terminal::print_output(line));
     }
-    for (number, plan) in plans.iter().enumerate() {
-        leave_cores_to_client(all_cores, &plan.steps[0].1[0].args)?;
-        let sides = (0..targets.len()).map(|index| Side::new(&format!("{number}-{index}-")));
-        measure(plan, &mut sides.collect::<Result<Vec<_>, _>>()?, &mut sweep);
+    for (number, plan) in plans.into_iter().enumerate() {
+        leave_cores_to_client(all_cores, &plan.brokers[0].1.args)?;
+        measure(plan, number, &mut sweep)?;
     }
     sweep_figures::lines(&sweep).iter().for_each(|line| terminal::print_output(line));
     if let Some(directory) = &args.out {
@@ -78,14 +84,19 @@ fn plan(
     targets: &[TargetSpec],
     counts: &[u16],
 ) -> Result<ScenarioPlan, String> {
-    let mut steps = Vec::new();
-    for shards in counts {
-        let last = [shards_flag(*shards)];
-        let sides =
-            targets.iter().enumerate().map(|(side, target)| scenario.plan(side, target, &last));
-        steps.push((*shards, sides.collect::<Result<_, _>>()?));
+    let mut brokers = Vec::new();
+    for (target, spec) in targets.iter().enumerate() {
+        if !is_millrace(spec) {
+            brokers.push((Place { target, shards: None }, scenario.plan(target, spec, &[])?));
+            continue;
+        }
+        for shards in counts {
+            let mut plan = scenario.plan(target, spec, &[shards_flag(*shards)])?;
+            plan.name = title_with_shards(&plan.name, *shards);
+            brokers.push((Place { target, shards: Some(*shards) }, plan));
+        }
     }
-    Ok(ScenarioPlan { title: scenario.title.clone(), steps })
+    Ok(ScenarioPlan { title: scenario.title.clone(), counts: counts.to_vec(), brokers })
 }
 
 /// Brokers inherit the cores of this thread, and would otherwise pin shards to those of the load generator.
@@ -101,42 +112,62 @@ pub fn leave_cores_to_client(mut cores: CpuSet, args: &CompareArgs) -> Result<()
     sys::set_thread_affinity(&cores).map_err(io_error("cannot set the CPU affinity"))
 }
 
-fn measure(plan: &ScenarioPlan, sides: &mut [Side], sweep: &mut Sweep) {
-    let mut workload = SweptWorkload { title: plan.title.clone(), ..SweptWorkload::default() };
-    for (shards, plans) in &plan.steps {
-        let title = title_with_shards(&plan.title, *shards);
-        let measured = measure_step(Turns { title: &title, plans, sides });
-        for (side, _) in sides.iter_mut().zip(plans).filter(|(_, plan)| is_millrace(&plan.target)) {
-            side.discard();
-        }
-        for (other, name) in sweep.targets.iter().enumerate().skip(1) {
-            let pair = measured.clone().map(|mut runs| RowResults {
-                runs: [0, other].map(|side| std::mem::take(&mut runs[side])),
-                ..RowResults::default()
-            });
-            terminal::print_output(&scenario_table::format_row(&title, name, &pair));
-        }
-        match measured {
-            Ok(runs) => sweep_figures::add(&mut workload, *shards, &sweep.targets, &runs),
+/// All brokers take turns, so that a drift of the machine affects all numbers of shards.
+fn measure(plan: ScenarioPlan, number: usize, sweep: &mut Sweep) -> Result<(), StartError> {
+    let ScenarioPlan { title, counts, brokers } = plan;
+    let mut workload = SweptWorkload { title: title.clone(), ..SweptWorkload::default() };
+    let mut fail = |what: String, reason: String| {
+        workload.notes.push(format!("{what}: {reason}"));
+        sweep.incomplete_reason.get_or_insert(reason);
+    };
+    let (mut places, mut plans, mut sides) = (Vec::new(), Vec::new(), Vec::new());
+    for (index, (place, plan)) in brokers.into_iter().enumerate() {
+        let mut side = [Side::new(&format!("{number}-{index}-"))?];
+        let mut turns =
+            Turns { title: &title, plans: std::slice::from_ref(&plan), sides: &mut side };
+        match if sys::is_interrupted() {
+            Err(INTERRUPTED_REASON.to_owned())
+        } else {
+            turns.warm_up(0)
+        } {
+            Ok(()) => {
+                places.push(place);
+                plans.push(plan);
+                sides.extend(side);
+            }
             Err(reason) => {
-                workload.notes.push(format!("not run with millrace.shards={shards}: {reason}"));
-                sweep.incomplete_reason.get_or_insert(reason);
+                let with = place.shards.map(|shards| format!(" with millrace.shards={shards}"));
+                fail(format!("not run{}", with.unwrap_or_default()), reason);
             }
         }
     }
-    sweep.workloads.push(workload);
-}
-
-/// Returns the runs of each target. Kafka has no shards, so it keeps its broker and its warm-up from the previous step.
-fn measure_step(mut turns: Turns<'_>) -> Result<Vec<Vec<RunResult>>, String> {
-    if sys::is_interrupted() {
-        return Err(INTERRUPTED_REASON.to_owned());
+    let mut runs = vec![Vec::new(); sides.len()];
+    if !sides.is_empty()
+        && let Err(reason) =
+            (Turns { title: &title, plans: &plans, sides: &mut sides }).measure(&mut runs)
+    {
+        fail("runs are missing".to_owned(), reason);
     }
-    for index in 0..turns.sides.len() {
-        if !turns.sides[index].has_broker() {
-            turns.warm_up(index)?;
+    let pairs = runs.iter().map(Vec::len).min().unwrap_or(0);
+    for shards in counts.into_iter().filter(|_| pairs > 0) {
+        let of_target = |target| {
+            let is_at =
+                |it: &Place| it.target == target && it.shards.is_none_or(|own| own == shards);
+            Some(runs[places.iter().position(is_at)?][..pairs].to_vec())
+        };
+        if let Some(runs) = (0..sweep.targets.len()).map(of_target).collect::<Option<Vec<_>>>() {
+            print_rows(&title_with_shards(&title, shards), &sweep.targets, &runs);
+            sweep_figures::add(&mut workload, shards, &sweep.targets, &runs);
         }
     }
-    let mut runs = vec![Vec::new(); turns.sides.len()];
-    turns.measure(&mut runs).map(|()| runs)
+    sweep.workloads.push(workload);
+    Ok(())
+}
+
+/// Compares the first target with each of the others.
+fn print_rows(title: &str, targets: &[String], runs: &[Vec<RunResult>]) {
+    for (name, other) in targets.iter().zip(runs).skip(1) {
+        let pair = RowResults { runs: [runs[0].clone(), other.clone()], ..RowResults::default() };
+        terminal::print_output(&scenario_table::format_row(title, name, &Ok(pair)));
+    }
 }

@@ -52,7 +52,7 @@ impl Turns<'_> {
         what: &str,
         action: impl FnOnce(&mut Side) -> Result<T, CommandError>,
     ) -> Result<T, String> {
-        let (name, side) = (self.plans[index].target.name(), &mut self.sides[index]);
+        let (name, side) = (&self.plans[index].name, &mut self.sides[index]);
         terminal::print_line(&format!("{}: {what}, {name}", self.title));
         action(side).map_err(|error| {
             // Its state is unknown, and it may still have the topic.

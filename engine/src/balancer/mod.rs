@@ -88,7 +88,11 @@ impl Balancer {
                 for plan in policy.observe(now, &loads, bounds) {
                     match plan {
                         Plan::Shift { from, to, share, reason } => {
-                            self.shift((shards[from], shards[to]), share, reason).await;
+                            if !self.shift((shards[from], shards[to]), share, reason).await
+                                && reason == MoveReason::Saturated
+                            {
+                                self.wake_next(shards[from], &shards[..most]).await;
+                            }
                         }
                         Plan::Pack(kept) => self.pack(shards, kept, &loads, &replicas).await,
                     }
@@ -111,16 +115,34 @@ impl Balancer {
         measured
     }
 
-    /// Moves this share of the work of a shard.
-    async fn shift(&mut self, (from, to): (ShardId, ShardId), share: f64, reason: MoveReason) {
+    /// Moves this share of the work of a shard. Returns false if no partitions have a suitable size.
+    async fn shift(
+        &mut self,
+        (from, to): (ShardId, ShardId),
+        share: f64,
+        reason: MoveReason,
+    ) -> bool {
         let measured = self.measure(from).await;
         let chosen = select(&measured, share);
         if !chosen.is_empty() {
             self.move_all((from, to), &chosen, reason).await;
-        } else if let Some((large, small)) = exchange(&measured, share, &self.measure(to).await)
-            && self.move_all((from, to), &[large], reason).await
-        {
+            return true;
+        }
+        let Some((large, small)) = exchange(&measured, share, &self.measure(to).await) else {
+            return false;
+        };
+        if self.move_all((from, to), &[large], reason).await {
             self.move_all((to, from), &small, reason).await;
+        }
+        true
+    }
+
+    /// Gives half the work of a saturated shard to the first of `shards` without partitions.
+    async fn wake_next(&mut self, from: ShardId, shards: &[ShardId]) {
+        let replicas = self.count_replicas().await;
+        if let Some(to) = shards.iter().find(|it| replicas[usize::from(**it)] == 0) {
+            let chosen = select(&self.measure(from).await, 0.5);
+            self.move_all((from, *to), &chosen, MoveReason::Saturated).await;
         }
     }
 

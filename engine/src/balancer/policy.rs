@@ -23,9 +23,11 @@ const IDLE: f64 = 0.01;
 const SATURATED_SAMPLES: usize = 3;
 /// For how many samples in a row a shard has to be busier than the others.
 const UNEVEN_SAMPLES: usize = 12;
-/// For how long fewer shards must have been enough. The time doubles whenever the load returns soon after packing.
+/// For how long fewer shards must have been enough. The time doubles with each packing, because the load may return, or a partition
+/// may be unable to move. It is reset when there has been none for long.
 const CALM_MS_MIN: u64 = 20_000;
 const CALM_MS_MAX: u64 = 640_000;
+const CALM_RESET_MS: u64 = 2 * CALM_MS_MAX;
 
 /// Whether the balancer has to wake up for a shard with partitions and this load. `is_first` is whether it is the first of its directory.
 pub(crate) fn is_worth_a_look(load: f64, is_first: bool) -> bool {
@@ -57,14 +59,14 @@ pub(super) struct Policy {
     /// not seen its load.
     calm: Option<(u64, usize)>,
     calm_ms: u64,
-    packed: Option<Nanos>,
+    packed: Nanos,
     previous_sum: f64,
 }
 
 impl Policy {
     pub fn new(shards: usize) -> Self {
         let samples = vec![VecDeque::new(); shards];
-        Self { samples, calm: None, calm_ms: CALM_MS_MIN, packed: None, previous_sum: 0.0 }
+        Self { samples, calm: None, calm_ms: CALM_MS_MIN, packed: Nanos(0), previous_sum: 0.0 }
     }
 
     /// Whether no plan can follow before a shard reports its load.
@@ -79,8 +81,12 @@ impl Policy {
             samples.truncate(UNEVEN_SAMPLES - 1);
             samples.push_front(*load);
         }
+        if now.ms_since(self.packed) >= CALM_RESET_MS {
+            self.calm_ms = CALM_MS_MIN;
+        }
         if let Some(shards) = self.calm_for(loads.iter().sum(), bounds) {
-            (self.calm, self.packed) = (None, Some(now));
+            (self.calm, self.packed) = (None, now);
+            self.calm_ms = CALM_MS_MAX.min(2 * self.calm_ms);
             self.samples.iter_mut().for_each(VecDeque::clear);
             return vec![Plan::Pack(shards)];
         }
@@ -89,13 +95,6 @@ impl Policy {
             let Plan::Shift { from, to, .. } = *shift else { continue };
             self.samples[from].clear();
             self.samples[to].clear();
-            if to >= bounds.active
-                && let Some(packed) = self.packed.take()
-            {
-                let is_soon = now.ms_since(packed) < CALM_MS_MAX;
-                self.calm_ms =
-                    if is_soon { CALM_MS_MAX.min(2 * self.calm_ms) } else { CALM_MS_MIN };
-            }
         }
         shifts
     }
@@ -113,7 +112,11 @@ impl Policy {
 
     /// Pairs the busiest shards with the least busy ones, or with shards that sleep.
     fn shifts(&self, Bounds { active, most, .. }: Bounds) -> Vec<Plan> {
-        let mean_of = |samples: &VecDeque<f64>| samples.iter().sum::<f64>() / samples.len() as f64;
+        // The oldest sample can be from before a move.
+        let mean_of = |samples: &VecDeque<f64>| {
+            let count = (samples.len() - 1).max(1);
+            samples.iter().take(count).sum::<f64>() / count as f64
+        };
         let mut loads = Vec::from_iter(self.samples[..active].iter().map(mean_of).zip(0..));
         let mean = loads.iter().map(|(load, _)| load).sum::<f64>() / active as f64;
         loads.sort_by(|a, b| a.0.total_cmp(&b.0));
@@ -137,7 +140,8 @@ impl Policy {
             let load = if reason == MoveReason::Saturated { load.max(SATURATED) } else { load };
             let is_lighter = |limit: f64| {
                 move |(other, to): &mut (f64, usize)| {
-                    *other <= limit && self.samples[*to].len() >= SATURATED_SAMPLES
+                    let samples = &self.samples[*to];
+                    other.max(samples[0]) <= limit && samples.len() >= SATURATED_SAMPLES
                 }
             };
             let has_room = loads.front().is_some_and(|(other, _)| *other <= HAS_ROOM);
@@ -193,6 +197,14 @@ mod tests {
         assert_eq!(run(300, 1, 15, |_| 0.8), []);
         assert_eq!(run(300, 15, 15, |_| 0.7), [(20, 1)]);
         assert_eq!(run(300, 15, 15, |_| 2.0), [(20, 4)]);
+    }
+
+    #[test]
+    fn shard_that_has_just_woken_gets_no_more_work_because_of_its_first_samples() {
+        let (mut policy, bounds) = (Policy::new(2), Bounds { active: 2, fewest: 1, most: 2 });
+        for load in [0.01, 0.4, 0.95, 0.95, 0.95] {
+            assert_eq!(policy.observe(Nanos(0), &[0.95, load], bounds), []);
+        }
     }
 
     #[test]

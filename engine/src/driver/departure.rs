@@ -21,6 +21,8 @@ use crate::storage::handover::MovingDir;
 
 /// The most that an iteration adds to the time of a stage. Those of a saturated shard are long, and its partitions need to move most.
 const ITERATION_MS_MAX: u64 = 2;
+/// But a stage never gets more than this many times as long, because the metadata waits too.
+const SLOWDOWN_MAX: u64 = 10;
 /// A pause does not begin during a larger write.
 const PAUSE_BYTES_MAX: u64 = 64 * 1024;
 
@@ -109,8 +111,9 @@ impl Driver {
     pub(super) fn continue_departure(&mut self, now: Clock) -> bool {
         let Some(mut departure) = self.handover.departure.take() else { return false };
         departure.iterations += 1;
+        let real_ms = now.monotonic.ms_since(departure.since);
         let waited_ms =
-            now.monotonic.ms_since(departure.since).min(ITERATION_MS_MAX * departure.iterations);
+            (ITERATION_MS_MAX * departure.iterations).clamp(real_ms / SLOWDOWN_MAX, real_ms);
         let count = departure.dirs.len();
         let state = self.client.attached_state();
         let awaits_others = |own: &Self, id| {

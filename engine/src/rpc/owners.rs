@@ -14,6 +14,7 @@ use super::{Message, ShardClient};
 use crate::shard::call::{Call, Caller};
 use crate::shard::event::Event;
 use crate::shard::stats::ShardMove;
+use crate::shard_loads::InventoryGuard;
 
 /// Each shard remembers the owners of this many partitions.
 const CACHED_OWNERS_MAX: usize = PACKED_REPLICAS_MAX;
@@ -93,6 +94,24 @@ impl ShardClient {
 
     pub(crate) fn attached_state(&self) -> Option<Rc<dyn AttachedState>> {
         self.0.attached_state.get().cloned()
+    }
+
+    /// Waits for the end of a move, and postpones the next one, so that the shards together list each partition once.
+    pub async fn begin_inventory(&self) -> InventoryGuard {
+        let (inventory, env) = (self.signals().loads.begin_inventory(), self.env());
+        let deadline = env.now().plus_ms(InventoryGuard::WAIT_MS_MAX);
+        while inventory.must_wait() && env.now() < deadline {
+            env.sleep_until(env.now().plus_ms(1)).await;
+        }
+        inventory
+    }
+
+    /// By how many this shard divides a limit of the broker that cannot follow the load. The first shard of a log directory can have all
+    /// of its work.
+    #[must_use]
+    pub fn limit_divisor(&self) -> ShardId {
+        let dirs = ShardId::try_from(self.log_dir_count().max(1)).unwrap_or(ShardId::MAX);
+        if self.0.shard < dirs { dirs } else { self.0.shards }
     }
 
     pub(crate) fn remember_move(&self, moved: ShardMove) {

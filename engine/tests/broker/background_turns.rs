@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use millrace_engine::boot::EngineSettings;
+use millrace_engine::boot::{ActiveShards, EngineSettings};
 use millrace_engine::shard::call::GetStats;
 use millrace_engine::shard::scrub::ScrubSettings;
 use millrace_engine::shard::stats::ShardStats;
@@ -11,7 +11,7 @@ use millrace_io::sim::Sim;
 use millrace_metadata::broker_config::{CleanerLimits, FixedBrokerConfig};
 use millrace_metadata::topic_config::TopicConfig;
 
-use crate::broker::harness::{SimClient, append_batch, create_topic, run_broker, settings};
+use crate::broker::harness::{SimClient, append_batch, create_topic, run_broker, settings, sleep};
 
 const KEYS: u32 = 1_000;
 /// The work begins after all records have been written.
@@ -91,4 +91,21 @@ fn at_most_four_shards_of_a_log_directory_scrub_at_a_time() {
         let settings = EngineSettings { broker_config, scrub, ..settings(shards) };
         expect_rate(settings, topics, 1, |it| it.scrubbed_bytes);
     }
+}
+
+#[test]
+fn partition_that_moves_between_shards_misses_no_scrub() {
+    let topic = TopicConfig { segment_bytes: 150_000, ..TopicConfig::default() };
+    let broker_config = Arc::new(FixedBrokerConfig::new(topic));
+    let scrub = ScrubSettings { interval_ms: START_MS, bytes_per_second: 1 << 30 };
+    let active_shards = ActiveShards::Shuffled(7_000);
+    let settings = EngineSettings { broker_config, scrub, active_shards, ..settings(3) };
+    run_broker(&Sim::new(1), settings, |client| async move {
+        fill(&client, 1).await;
+        for round in 0..20 {
+            let before = total(&client, |it| it.scrubbed_bytes).await;
+            sleep(&client, START_MS + 2_000).await;
+            assert!(total(&client, |it| it.scrubbed_bytes).await > before, "round {round}");
+        }
+    });
 }

@@ -122,6 +122,16 @@ fn two_hot_partitions_are_separated_resumed_after_a_restart_and_packed_again() {
 }
 
 #[test]
+fn three_hot_partitions_get_a_shard_each() {
+    let sim = Sim::new(6);
+    run_broker(&sim, elastic(&sim, 15), |client| async move {
+        produce(&client, &[0.6; 3]).await;
+        sleep(&client, 6_000).await;
+        assert_eq!(BTreeSet::from_iter(owners(&client, 3)), BTreeSet::from([0, 1, 2]));
+    });
+}
+
+#[test]
 fn load_that_alternates_each_second_causes_one_move() {
     let sim = Sim::new(3);
     run_broker(&sim, elastic(&sim, 15), |client| async move {

@@ -16,6 +16,7 @@ pub(crate) type NodeConditions = Box<dyn Fn() -> Option<Vec<String>>>;
 /// A line `name=detail` for each problem. `server/admin/src/health/conditions.rs` turns the names into findings.
 pub(super) async fn describe(broker: &Rc<Broker>) -> String {
     let client = &broker.client;
+    let inventory = client.begin_inventory().await;
     let calls: Vec<_> = (0..client.shards()).map(|shard| client.call(shard, GetStats)).collect();
     let (mut failed, mut corrupt, mut lost, mut partitions) = (0, 0, 0, 0);
     let mut memory = MemoryStats::default();
@@ -27,6 +28,7 @@ pub(super) async fn describe(broker: &Rc<Broker>) -> String {
         partitions += stats.partitions_open + stats.partitions_opening + stats.partitions_failed;
         memory = stats.memory;
     }
+    drop(inventory);
     let counts = [("failed-replicas", failed), ("corrupt-ranges", corrupt), ("lost-tails", lost)];
     let counts = counts.into_iter().filter(|(_, count)| *count > 0);
     let mut lines: Vec<_> = counts.map(|(name, count)| format!("{name}={count}")).collect();

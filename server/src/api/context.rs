@@ -207,7 +207,11 @@ impl NodeContext {
             authorizer: configured_authorizer(&client, &config, SharedAclIndex::default()),
             audit: AuditLog::default(),
             node_logins: NodeLogins::default(),
-            activity: if is_watched { Activity::new(client.shards()) } else { Activity::default() },
+            activity: if is_watched {
+                Activity::new(client.limit_divisor())
+            } else {
+                Activity::default()
+            },
             sasl: Authenticator::new(&config.sasl, cluster_id),
             quotas: ClientQuotas::new(&config),
             client,

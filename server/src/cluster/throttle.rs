@@ -109,7 +109,7 @@ impl ActiveThrottle<'_> {
     }
 
     /// The limit for each of the `fetched` replicas that may be held back, if whole responses would be too large. A follower does not know
-    /// the size of a response in advance, and the fetchers of all its shards resume together.
+    /// the size of a response in advance, and the fetchers of all its active shards resume together.
     pub fn fetch_bytes(
         &self,
         shards: ShardId,

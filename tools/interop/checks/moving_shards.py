@@ -16,6 +16,7 @@ from target import TEST_SETTINGS
 
 from . import confluent
 from .applications import JavaMember
+from .bench import bench
 from .cluster import NEEDS, SETTINGS, TOPIC, Load, compare_replicas, partitions, wait_in_sync
 from .commands_json import expect_equal
 from .console_groups import ONLY, SAMPLING, eventually
@@ -30,8 +31,8 @@ SHARDS = 15
 class Waves(Process):
     """A producer of franz-go whose load rises and falls, and its consumer. The program checks the records itself."""
 
-    def __init__(self, context: Context) -> None:
-        confluent.create(context, "waves", SHARDS, replicas=3)
+    def __init__(self, context: Context, replicas: int) -> None:
+        confluent.create(context, "waves", SHARDS, replicas=replicas)
         super().__init__(context, "waves", [provision.GO_PROGRAMS / "waves", context.bootstrap, "waves", SHARDS])
 
     def wait_for_wave(self) -> None:
@@ -110,7 +111,7 @@ def main_job(context: Context) -> None:
             node.overrides |= {"millrace.admin.listener": f"127.0.0.1:{kafka_node.free_port()}"}
         cluster.start()
         wait_for_brokers(cluster)
-        load, waves = Load(context, 1, partitions=3 * SHARDS), Waves(context)
+        load, waves = Load(context, 1, partitions=3 * SHARDS), Waves(context, replicas=3)
         members = [JavaMember(context, "tail", "java", "consumer")]
         confluent.until(lambda: members[0].update() or members[0].seen, "Java's consumer gets no records", 120)
         load.expect_progress("start", 60)
@@ -135,6 +136,28 @@ def main_job(context: Context) -> None:
         expect(codes == dict.fromkeys(IDS, 0), f"exit codes: {codes}")
         expect(all(any(path.glob(f"{TOPIC}-*")) for node in cluster.nodes for path in node.log_dirs), "a log directory is not used")
         compare_replicas(context, cluster)
+
+
+@check("many shards: a saturating load spreads and is packed again, without an error for franz-go", needs=(*confluent.NEEDS, "go"), long=True, **ONLY)
+def follows_load(context: Context) -> None:
+    console = Console(f"127.0.0.1:{kafka_node.free_port()}")
+    # A shard with a core of its own counts the time that it waits for it, so a busy machine saturates it too.
+    settings = {"millrace.admin.listener": console.address, "millrace.shards": 2, "millrace.shards.shuffle.ms": 0}
+    with context.fresh(TEST_SETTINGS | settings) as context.broker:
+        def active() -> int:
+            return sum(it["partitions"] > 0 for it in console.get("diagnostics/shards")["items"])
+
+        waves = Waves(context, replicas=1)
+        waves.wait_for_wave()
+        waves.wait_for_wave()
+        errors = waves.errors_so_far()
+        expect_equal(active(), 1)
+        bench("scenario", "two-shards", "--bootstrap", context.bootstrap, "--topic=heavy", "--duration=8s", "--out", context.work / "run")
+        expect_equal((active(), json.loads((context.work / "run" / "result.json").read_text())["errors"]), (2, 0))
+        confluent.until(lambda: active() == 1, "the partitions are not packed", 120)
+        reasons = [it["reason"] for it in console.get("diagnostics/shard-moves", sort="time_ms")["items"]]
+        expect_equal((reasons[0], reasons[-1], waves.errors_so_far()), ("saturated", "packed", errors))
+        waves.finish(context)
 
 
 @check("console: shards and their moves are shown, and each sample has every moving partition and group once", needs=confluent.NEEDS, **ONLY)

@@ -28,6 +28,7 @@ pub(crate) struct MovingPartition {
     log_start: Option<Offset>,
     cleaning: CleaningState,
     wal_order: WalOrder,
+    scrub_due: Option<Nanos>,
 }
 
 /// The partitions that leave a shard.
@@ -183,13 +184,15 @@ impl Shard {
             log_start: self.log_starts.offsets().get(&log.log_id()).copied(),
             cleaning: self.cleaner.state_of(log.log_id()),
             wal_order: self.commits.wal_order(),
+            scrub_due: self.scrubbing.due(now.monotonic).filter(|_| !log.sealed().is_empty()),
             log,
         }
     }
 
     /// Takes over a partition from a shard that has the same metadata.
     pub(crate) fn adopt_partition(&mut self, now: Clock, moving: MovingPartition) {
-        let MovingPartition { mut log, coordinators, log_start, cleaning, wal_order } = moving;
+        let MovingPartition { mut log, coordinators, log_start, cleaning, wal_order, scrub_due } =
+            moving;
         if inject_fault!(MoveWithoutProducers) {
             log.producers = ProducerStates::default();
         }
@@ -201,6 +204,7 @@ impl Shard {
             self.log_starts.set(log.log_id(), log_start);
         }
         self.cleaner.adopt(log.log_id(), cleaning);
+        self.scrubbing.adopt(scrub_due);
         if log.followers().is_some() {
             self.watch_followers(now.monotonic);
         }

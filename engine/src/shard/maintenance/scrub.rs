@@ -45,7 +45,19 @@ impl Scrubbing {
     /// When the next pass starts.
     #[must_use]
     pub fn next(&self) -> Nanos {
-        self.at.unwrap_or(Nanos::NEVER)
+        self.at.filter(|_| !self.wants_turn && !self.is_running).unwrap_or(Nanos::NEVER)
+    }
+
+    /// When a partition that leaves has to be verified. A running pass may not have reached it.
+    pub(in crate::shard) fn due(&self, now: Nanos) -> Option<Nanos> {
+        if self.wants_turn || self.is_running { Some(now) } else { self.at }
+    }
+
+    /// Otherwise a partition that moves with the time of day could miss the passes of both shards.
+    pub(in crate::shard) fn adopt(&mut self, due: Option<Nanos>) {
+        if !self.wants_turn {
+            self.at = self.at.into_iter().chain(due).min();
+        }
     }
 }
 

@@ -30,8 +30,9 @@ impl Shard {
     pub(in crate::shard) fn follow_free_space(&mut self, bytes: u64, effects: &mut Vec<Effect>) {
         let host = self.log_dirs.first_shard_beside(self.settings.shard);
         let shards = self.log_dirs.guests_of(host, self.settings.shards).count() as u64 + 1;
-        // A shard that sleeps keeps its write-ahead log.
-        self.limit_wal(bytes / FREE_SPACE_DIVISOR / shards);
+        // A shard that sleeps keeps its write-ahead log. The first one gets half of the others' space, because partitions are packed on it.
+        let halves = if self.settings.shard == host { shards + 1 } else { 1 };
+        self.limit_wal(bytes / FREE_SPACE_DIVISOR / (2 * shards) * halves);
         let active = shards.min(self.active_shards as u64);
         self.limit_preallocation(bytes / FREE_SPACE_DIVISOR / active, effects);
     }

@@ -26,7 +26,7 @@ use crate::metrics::SentRecords;
 use crate::metrics::sockets::Census;
 use crate::stages::{CompletedRequest, MainTopic};
 
-/// Of all shards together, unless that leaves one fewer than the minimum. A client takes one row, and one for each topic, denial and throttle.
+/// Shards divide this number, unless that leaves one fewer than the minimum. A client takes one row, and one for each topic, denial and throttle.
 const ROWS_MAX: usize = 32_768;
 const SHARD_ROWS_MIN: usize = 4_096;
 /// How many times as many rows as are free one principal and host may have.

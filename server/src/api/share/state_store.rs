@@ -125,7 +125,7 @@ pub(in crate::api) async fn summary(
 /// The partitions of a group use one connection, so that they share requests.
 fn connection_of(broker: &Broker, key: &ShareKey) -> usize {
     let connections = SHARE_STATE_CONNECTIONS
-        .min(SHARE_STATE_BROKER_CONNECTIONS.div_ceil(broker.client.shards().into()));
+        .min(SHARE_STATE_BROKER_CONNECTIONS.div_ceil(broker.client.limit_divisor().into()));
     partition_for(&key.group, connections as i32) as usize
 }
 

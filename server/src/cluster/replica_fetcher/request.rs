@@ -36,7 +36,8 @@ impl Fetcher {
         partitions.changed.extend(ahead.ids());
         let settings = &self.config.replication;
         let throttled = self.throttle.active(self.client.image()).and_then(|throttle| {
-            let (shards, fetched) = (self.client.shards(), partitions.by_id.keys().copied());
+            let active = self.client.signals().loads.active_shards();
+            let (shards, fetched) = (active.try_into().ok()?, partitions.by_id.keys().copied());
             Some((
                 throttle.fetch_bytes(shards, saturate(settings.response_bytes_max), fetched)?,
                 throttle,

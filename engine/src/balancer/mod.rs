@@ -22,6 +22,8 @@ use crate::shard::stats::{MoveReason, ShardMove};
 
 /// After a pause that has moved nothing, a shard gives no partitions away for so many times as long.
 const FAILURE_REST_FACTOR: u64 = 20;
+/// A saturated shard delays all its partitions anyway, so it tries again sooner.
+const SATURATED_REST_FACTOR: u64 = 3;
 /// For so long, other partitions leave a busy shard instead of those that have not come to rest.
 const AVOIDED_MS: u64 = 30_000;
 /// How long a move waits for inventories, which would count its partitions twice or miss them.
@@ -218,7 +220,8 @@ impl Balancer {
         let (client, mut numbers) = (self.client.clone(), Vec::new());
         let load = client.signals().loads.get(from, client.env().now());
         let (mut moved, mut pause_ns) = (0, 0);
-        for group in in_groups(partitions, reason == MoveReason::Saturated) {
+        let is_urgent = reason == MoveReason::Saturated;
+        for group in in_groups(partitions, is_urgent) {
             if self.resting_until.get(&from).is_some_and(|until| client.env().now() < *until) {
                 break;
             }
@@ -235,8 +238,8 @@ impl Balancer {
             (moved, pause_ns) = (moved + departed.partitions, departed.pause_ns.max(pause_ns));
             if departed.partitions == 0 && reason != MoveReason::Shuffled {
                 let now = client.env().now();
-                self.resting_until
-                    .insert(from, Nanos(now.0 + FAILURE_REST_FACTOR * departed.pause_ns));
+                let factor = if is_urgent { SATURATED_REST_FACTOR } else { FAILURE_REST_FACTOR };
+                self.resting_until.insert(from, Nanos(now.0 + factor * departed.pause_ns));
                 self.avoided_until
                     .extend(group.iter().map(|(id, _)| (*id, now.plus_ms(AVOIDED_MS))));
             }

@@ -24,10 +24,9 @@ const SATURATED_SAMPLES: usize = 3;
 /// For how many samples in a row a shard has to be busier than the others.
 const UNEVEN_SAMPLES: usize = 12;
 /// For how long fewer shards must have been enough. The time doubles with each packing, because the load may return, or a partition
-/// may be unable to move. It is reset when there has been none for long.
+/// may be unable to move. It is reset when a packing has lasted for the longest such time.
 const CALM_MS_MIN: u64 = 20_000;
 const CALM_MS_MAX: u64 = 640_000;
-const CALM_RESET_MS: u64 = 2 * CALM_MS_MAX;
 
 /// Whether the balancer has to wake up for a shard with partitions and this load. `is_first` is whether it is the first of its directory.
 pub(crate) fn is_worth_a_look(load: f64, is_first: bool) -> bool {
@@ -59,14 +58,15 @@ pub(super) struct Policy {
     /// not seen its load.
     calm: Option<(u64, usize)>,
     calm_ms: u64,
-    packed: Nanos,
+    /// The time and the number of shards of a packing that still lasts.
+    packed: Option<(Nanos, usize)>,
     previous_sum: f64,
 }
 
 impl Policy {
     pub fn new(shards: usize) -> Self {
         let samples = vec![VecDeque::new(); shards];
-        Self { samples, calm: None, calm_ms: CALM_MS_MIN, packed: Nanos(0), previous_sum: 0.0 }
+        Self { samples, calm: None, calm_ms: CALM_MS_MIN, packed: None, previous_sum: 0.0 }
     }
 
     /// Whether no plan can follow before a shard reports its load.
@@ -81,11 +81,12 @@ impl Policy {
             samples.truncate(UNEVEN_SAMPLES - 1);
             samples.push_front(*load);
         }
-        if now.ms_since(self.packed) >= CALM_RESET_MS {
+        self.packed.take_if(|(_, shards)| bounds.active > *shards);
+        if self.packed.take_if(|(time, _)| now.ms_since(*time) >= CALM_MS_MAX).is_some() {
             self.calm_ms = CALM_MS_MIN;
         }
         if let Some(shards) = self.calm_for(loads.iter().sum(), bounds) {
-            (self.calm, self.packed) = (None, now);
+            (self.calm, self.packed) = (None, Some((now, shards)));
             self.calm_ms = CALM_MS_MAX.min(2 * self.calm_ms);
             self.samples.iter_mut().for_each(VecDeque::clear);
             return vec![Plan::Pack(shards)];
@@ -219,6 +220,15 @@ mod tests {
         assert_eq!(run(600, 1, 15, |second| if second % 2 == 0 { 1.2 } else { 0.1 }), [(0, 2)]);
         let bursts = run(3_600, 1, 15, |second| if second % 60 < 5 { 1.2 } else { 0.1 });
         assert_eq!(bursts, [(0, 2), (25, 1), (60, 2), (105, 1), (120, 2)]);
+    }
+
+    #[test]
+    fn packing_that_fails_is_repeated_less_often() {
+        let (mut policy, bounds) = (Policy::new(2), Bounds { active: 2, fewest: 1, most: 2 });
+        let packs = (0..300_000)
+            .step_by(LOAD_SAMPLE_MS as usize)
+            .filter(|ms| !policy.observe(Nanos(0).plus_ms(*ms), &[0.3; 2], bounds).is_empty());
+        assert_eq!(Vec::from_iter(packs.map(|ms| ms / 1_000)), [20, 60, 140]);
     }
 
     #[test]

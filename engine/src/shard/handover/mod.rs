@@ -4,7 +4,7 @@
 pub mod call;
 pub mod split;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use call::{MeasuredWork, Reroute};
@@ -34,8 +34,8 @@ pub(crate) struct MovingPartition {
 /// The partitions that leave a shard.
 #[derive(Debug, Default)]
 pub(super) struct Departures {
-    /// No background work begins for these.
-    prepared: BTreeSet<TopicPartition>,
+    /// No background work begins for these. Each has the time at which its scrub was due, because a scrub skips it from then on.
+    prepared: BTreeMap<TopicPartition, Option<Nanos>>,
     /// These stay in the checkpoint files of this shard until those of their new shard have them.
     unsaved: BTreeMap<TopicPartition, DepartedLog>,
 }
@@ -51,7 +51,7 @@ struct DepartedLog {
 
 impl Departures {
     pub fn is_prepared(&self, id: TopicPartition) -> bool {
-        self.prepared.contains(&id)
+        self.prepared.contains_key(&id)
     }
 
     pub fn recovery_points(&self) -> impl Iterator<Item = (LogId, Offset)> {
@@ -106,7 +106,7 @@ impl Shard {
     /// Keeps the cleaner away from a partition, or ends that.
     pub(crate) fn set_leaving(&mut self, id: TopicPartition, is_leaving: bool) {
         match is_leaving {
-            true => self.departures.prepared.insert(id),
+            true => self.departures.prepared.insert(id, self.scrubbing.due(self.last_iteration)),
             false => self.departures.prepared.remove(&id),
         };
     }
@@ -170,7 +170,7 @@ impl Shard {
             recovery_point: self.recovery_point(&log),
             high_watermark: self.replicated_offset(&log),
         };
-        self.departures.prepared.remove(&id);
+        let scrub_due = self.departures.prepared.remove(&id).flatten();
         self.departures.unsaved.insert(id, departed);
         self.memory.remove(&log);
         self.commits.release_wal(id);
@@ -184,7 +184,7 @@ impl Shard {
             log_start: self.log_starts.offsets().get(&log.log_id()).copied(),
             cleaning: self.cleaner.state_of(log.log_id()),
             wal_order: self.commits.wal_order(),
-            scrub_due: self.scrubbing.due(now.monotonic).filter(|_| !log.sealed().is_empty()),
+            scrub_due: scrub_due.filter(|_| !log.sealed().is_empty()),
             log,
         }
     }

@@ -24,14 +24,10 @@ const DEFAULT_SCENARIOS: [&str; 3] = ["wide-app", "wide-tail", "wide-replay"];
 struct ScenarioPlan {
     title: String,
     counts: Vec<u16>,
-    brokers: Vec<(Place, SidePlan)>,
-}
-
-/// The points of the sweep that a broker measures.
-struct Place {
-    target: usize,
-    /// Kafka has no shards, so one broker stands for all numbers.
-    shards: Option<u16>,
+    /// For each broker, in the order of the targets.
+    plans: Vec<SidePlan>,
+    /// The number of shards of each broker. Kafka has none, so one broker stands for all numbers.
+    shards: Vec<Option<u16>>,
 }
 
 /// `flags` is the command line that `args` was parsed from, without the program and the command.
@@ -64,7 +60,7 @@ pub fn execute(
         scenario_table::header().iter().for_each(|line| terminal::print_output(line));
     }
     for (number, plan) in plans.into_iter().enumerate() {
-        leave_cores_to_client(all_cores, &plan.brokers[0].1.args)?;
+        leave_cores_to_client(all_cores, &plan.plans[0].args)?;
         measure(plan, number, &mut sweep)?;
     }
     sweep_figures::lines(&sweep).iter().for_each(|line| terminal::print_output(line));
@@ -84,19 +80,20 @@ fn plan(
     targets: &[TargetSpec],
     counts: &[u16],
 ) -> Result<ScenarioPlan, String> {
-    let mut brokers = Vec::new();
-    for (target, spec) in targets.iter().enumerate() {
-        if !is_millrace(spec) {
-            brokers.push((Place { target, shards: None }, scenario.plan(target, spec, &[])?));
+    let (mut plans, mut shards) = (Vec::new(), Vec::new());
+    for (side, target) in targets.iter().enumerate() {
+        if !is_millrace(target) {
+            plans.push(scenario.plan(side, target, &[])?);
+            shards.push(None);
             continue;
         }
-        for shards in counts {
-            let mut plan = scenario.plan(target, spec, &[shards_flag(*shards)])?;
-            plan.name = title_with_shards(&plan.name, *shards);
-            brokers.push((Place { target, shards: Some(*shards) }, plan));
+        for count in counts {
+            let plan = scenario.plan(side, target, &[shards_flag(*count)])?;
+            plans.push(SidePlan { name: title_with_shards(&plan.name, *count), ..plan });
+            shards.push(Some(*count));
         }
     }
-    Ok(ScenarioPlan { title: scenario.title.clone(), counts: counts.to_vec(), brokers })
+    Ok(ScenarioPlan { title: scenario.title.clone(), counts: counts.to_vec(), plans, shards })
 }
 
 /// Brokers inherit the cores of this thread, and would otherwise pin shards to those of the load generator.
@@ -112,50 +109,35 @@ pub fn leave_cores_to_client(mut cores: CpuSet, args: &CompareArgs) -> Result<()
     sys::set_thread_affinity(&cores).map_err(io_error("cannot set the CPU affinity"))
 }
 
-/// All brokers take turns, so that a drift of the machine affects all numbers of shards.
+/// All brokers take turns, so that a drift of the machine affects all numbers of shards. One that fails leaves the others their turns.
 fn measure(plan: ScenarioPlan, number: usize, sweep: &mut Sweep) -> Result<(), StartError> {
-    let ScenarioPlan { title, counts, brokers } = plan;
+    let ScenarioPlan { title, counts, plans, shards: shards_of } = plan;
     let mut workload = SweptWorkload { title: title.clone(), ..SweptWorkload::default() };
-    let mut fail = |what: String, reason: String| {
-        workload.notes.push(format!("{what}: {reason}"));
-        sweep.incomplete_reason.get_or_insert(reason);
-    };
-    let (mut places, mut plans, mut sides) = (Vec::new(), Vec::new(), Vec::new());
-    for (index, (place, plan)) in brokers.into_iter().enumerate() {
-        let mut side = [Side::new(&format!("{number}-{index}-"))?];
-        let mut turns =
-            Turns { title: &title, plans: std::slice::from_ref(&plan), sides: &mut side };
-        match if sys::is_interrupted() {
-            Err(INTERRUPTED_REASON.to_owned())
-        } else {
-            turns.warm_up(0)
-        } {
-            Ok(()) => {
-                places.push(place);
-                plans.push(plan);
-                sides.extend(side);
-            }
-            Err(reason) => {
-                let with = place.shards.map(|shards| format!(" with millrace.shards={shards}"));
-                fail(format!("not run{}", with.unwrap_or_default()), reason);
-            }
-        }
+    let sides = (0..plans.len()).map(|index| Side::new(&format!("{number}-{index}-")));
+    let mut sides: Vec<_> = sides.collect::<Result<_, _>>()?;
+    let mut turns = Turns { title: &title, plans: &plans, sides: &mut sides };
+    let (mut order, mut runs) = (Vec::from_iter(0..plans.len()), vec![Vec::new(); plans.len()]);
+    for pair in 0..=plans[0].args.pairs {
+        order.retain(|&index| {
+            let result = match pair {
+                _ if sys::is_interrupted() => Err(INTERRUPTED_REASON.to_owned()),
+                0 => turns.warm_up(index),
+                _ => turns.run(index, pair).map(|run| runs[index].push(run)),
+            };
+            let Err(reason) = result else { return true };
+            let what = if runs[index].is_empty() { "not run" } else { "runs are missing" };
+            let with = shards_of[index].map(|shards| format!(" with millrace.shards={shards}"));
+            workload.notes.push(format!("{what}{}: {reason}", with.unwrap_or_default()));
+            sweep.incomplete_reason.get_or_insert(reason);
+            false
+        });
+        order.reverse();
     }
-    let mut runs = vec![Vec::new(); sides.len()];
-    if !sides.is_empty()
-        && let Err(reason) =
-            (Turns { title: &title, plans: &plans, sides: &mut sides }).measure(&mut runs)
-    {
-        fail("runs are missing".to_owned(), reason);
-    }
-    let pairs = runs.iter().map(Vec::len).min().unwrap_or(0);
-    for shards in counts.into_iter().filter(|_| pairs > 0) {
-        let of_target = |target| {
-            let is_at =
-                |it: &Place| it.target == target && it.shards.is_none_or(|own| own == shards);
-            Some(runs[places.iter().position(is_at)?][..pairs].to_vec())
-        };
-        if let Some(runs) = (0..sweep.targets.len()).map(of_target).collect::<Option<Vec<_>>>() {
+    for shards in counts {
+        let is_at = |own: &Option<u16>| own.is_none_or(|own| own == shards);
+        let all = shards_of.iter().zip(&runs).filter(|(own, _)| is_at(own)).map(|(_, runs)| runs);
+        if let Some(pairs @ 1..) = all.clone().map(Vec::len).min() {
+            let runs = Vec::from_iter(all.map(|runs| runs[..pairs].to_vec()));
             print_rows(&title_with_shards(&title, shards), &sweep.targets, &runs);
             sweep_figures::add(&mut workload, shards, &sweep.targets, &runs);
         }

@@ -34,16 +34,21 @@ impl Turns<'_> {
 
     /// Appends to the `runs` of each side. The order alternates, so that a drift of the machine affects all sides.
     pub fn measure(&mut self, runs: &mut [Vec<RunResult>]) -> Result<(), String> {
-        let mut order: Vec<_> = self.plans.iter().enumerate().collect();
+        let mut order = Vec::from_iter(0..self.plans.len());
         for pair in 1..=self.plans[0].args.pairs {
-            for (index, plan) in &order {
-                let result = self.step(*index, &format!("pair {pair}"), |side| side.run(plan))?;
-                terminal::print_line(&scenario_table::format_run(&result));
-                runs[*index].push(result);
+            for index in &order {
+                runs[*index].push(self.run(*index, pair)?);
             }
             order.reverse();
         }
         Ok(())
+    }
+
+    pub fn run(&mut self, index: usize, pair: u16) -> Result<RunResult, String> {
+        let plan = &self.plans[index];
+        let result = self.step(index, &format!("pair {pair}"), |side| side.run(plan))?;
+        terminal::print_line(&scenario_table::format_run(&result));
+        Ok(result)
     }
 
     pub fn step<T>(

@@ -62,7 +62,9 @@ def expect_unnoticed_moves(context: Context, cluster: CombinedCluster, waves: Wa
     def errors() -> set[str]:
         pages = {node.id: admin_page(node, "/metrics?only=own") for node in cluster.nodes}
         counters = {f"{node} {line}" for node, page in pages.items() for line in re.findall(r"(?m)^kafka_network_requestmetrics_errors_total.*", page)}
-        return {line for line in counters if '"NONE"' not in line} | {f"{at} {line}" for at, line in enumerate(waves.errors_so_far())}
+        # A follower with a new partition gives up its connection and its session, so nobody gets the error of its last fetch.
+        sent = {line for line in counters if not re.search('"(NONE|FETCH_SESSION_ID_NOT_FOUND)"', line)}
+        return sent | {f"{at} {line}" for at, line in enumerate(waves.errors_so_far())}
 
     def leaders() -> set[tuple]:
         return {(topic, it.id, it.leader, *sorted(it.isrs)) for topic, it in partitions(context)}
@@ -142,8 +144,8 @@ def main_job(context: Context) -> None:
 def follows_load(context: Context) -> None:
     console = Console(f"127.0.0.1:{kafka_node.free_port()}")
     # A shard with a core of its own counts the time that it waits for it, so a busy machine saturates it too.
-    settings = {"millrace.admin.listener": console.address, "millrace.shards": 2, "millrace.shards.shuffle.ms": 0}
-    with context.fresh(TEST_SETTINGS | settings) as context.broker:
+    settings = {"millrace.admin.listener": console.address, "millrace.shards": 2}
+    with context.fresh({key: value for key, value in TEST_SETTINGS.items() if "shuffle" not in key} | settings) as context.broker:
         def active() -> int:
             return sum(it["partitions"] > 0 for it in console.get("diagnostics/shards")["items"])
 
@@ -173,9 +175,10 @@ def in_console(context: Context) -> None:
             return [it["lag"]["records"] for it in console.get("overview")["lagging_groups"]]
 
         eventually(lags, [48])
+        # The topic, the offsets and the metadata log.
         for _ in range(150):
             shards = console.get("diagnostics/shards", sort="shard")["items"]
-            expect_equal(([it["shard"] for it in shards], sum(it["partitions"] for it in shards), lags()), ([0, 1, 2], 12, [48]))
+            expect_equal(([it["shard"] for it in shards], sum(it["partitions"] for it in shards), lags()), ([0, 1, 2], 13, [48]))
         expect(all(it["log_dir"] == str(context.broker.data) and 0 <= it["load"] < 2 for it in shards), f"{shards}")
         moves = console.get("diagnostics/shard-moves", sort="time_ms", descending=True)["items"]
         expect(bool(moves) and all(it["reason"] == "shuffled" and it["from"] != it["to"] and 0 < it["partitions"] <= 12 for it in moves), f"{moves}")

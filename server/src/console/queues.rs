@@ -92,12 +92,8 @@ impl ConsoleQueues {
     }
 
     /// Asks all shards at once, and joins their parts on this thread.
-    #[expect(clippy::disallowed_methods, reason = "this is a thread of the console")]
     pub(super) fn report(&self, query: &Query) -> Result<Answer, HostError> {
-        let inventory = self.running()?.loads.begin_inventory();
-        for _ in (0..InventoryGuard::WAIT_MS_MAX).take_while(|_| inventory.must_wait()) {
-            std::thread::sleep(Duration::from_millis(1));
-        }
+        let inventory: InventoryGuard = self.call(0, Job::BeginInventory, SHARD_TIMEOUT)?;
         let (query, mut all, mut parts) = (Arc::new(query.clone()), Vec::new(), Vec::new());
         for queue in self.shards.iter() {
             all.push(queue.push(Job::Report(Arc::clone(&query)), SHARD_TIMEOUT)?);

@@ -41,6 +41,8 @@ pub(super) enum Job {
     },
     /// The encoded report of another broker, as [`Records`].
     Inspect { node: NodeId, query: Bytes },
+    /// An `InventoryGuard`, which keeps partitions on their shards during a report.
+    BeginInventory,
     /// The shard's part of a report.
     Report(Arc<Query>),
     /// The [`BrokerState`].
@@ -113,6 +115,7 @@ impl Worker {
                 Box::new(names.iter().map(is_allowed).collect::<Vec<bool>>())
             }
             Job::Inspect { node, query } => Box::new(self.others.inspect(node, query).await?),
+            Job::BeginInventory => Box::new(broker.client.begin_inventory().await),
             Job::Report(query) => Box::new(reports::of_shard(broker, &query).await),
             Job::State => Box::new(BrokerState {
                 image: broker.image(),

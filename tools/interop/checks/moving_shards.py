@@ -62,7 +62,7 @@ def expect_unnoticed_moves(context: Context, cluster: CombinedCluster, waves: Wa
     def errors() -> set[str]:
         pages = {node.id: admin_page(node, "/metrics?only=own") for node in cluster.nodes}
         counters = {f"{node} {line}" for node, page in pages.items() for line in re.findall(r"(?m)^kafka_network_requestmetrics_errors_total.*", page)}
-        # A follower with a new partition gives up its connection and its session, so nobody gets the error of its last fetch.
+        # A follower with a new partition gives up its connection and its session, so no client gets the error of its last fetch.
         sent = {line for line in counters if not re.search('"(NONE|FETCH_SESSION_ID_NOT_FOUND)"', line)}
         return sent | {f"{at} {line}" for at, line in enumerate(waves.errors_so_far())}
 

@@ -74,6 +74,7 @@ pub(super) struct ConnectionState {
     pub has_omitted_responses: bool,
     pub has_sent_records: bool,
     pub last_response: Option<Nanos>,
+    pub queue_clock: QueueClock,
 }
 
 /// A response whose records occupy memory that other clients may need.
@@ -127,6 +128,7 @@ impl<S: StreamSocket> Connection<S> {
             placement: state.placement.map(RefCell::new),
             has_sent_records: Cell::new(state.has_sent_records),
             last_response: Cell::new(state.last_response),
+            queue_clock: state.queue_clock,
             ..self
         }
     }
@@ -139,6 +141,7 @@ impl<S: StreamSocket> Connection<S> {
             has_omitted_responses: self.session.get_mut().has_omitted_responses(),
             has_sent_records: self.has_sent_records.get(),
             last_response: self.last_response.get(),
+            queue_clock: self.queue_clock,
         };
         (self.stream, state)
     }

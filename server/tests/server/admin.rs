@@ -149,6 +149,29 @@ fn produce_latency_is_reported_by_stage() {
     assert_eq!(number(&later["merged"]["total"]["count"]), ROUNDS);
 }
 
+#[test]
+fn requests_that_move_with_their_connection_keep_the_time_of_their_arrival() {
+    let broker = Broker::start("admin-moved", &["millrace.shards=4"]);
+    let address = address(&broker);
+    create(&broker, 1);
+    pause(1_000);
+    let began = number(&stages(&address, "")["now_ns"]);
+    for _ in 0..8 {
+        let (mut client, mut bytes) = (broker.connect(), Vec::new());
+        // A fetch makes the next request wait in the buffer of the connection.
+        for _ in 0..8 {
+            bytes.extend(client.frame(&produce(-1, 1, 10), 9).1);
+            bytes.extend(client.frame(&fetch_request(0, 1, 0), 11).1);
+        }
+        client.send_bytes(&bytes);
+        assert!((0..16).all(|_| client.receive_frame().is_some()));
+    }
+    let report = stages(&address, "");
+    for total in [&report["merged"]["total"], &report["fetch"]["merged"]["total"]] {
+        assert!(number(&total["max_ns"]) < number(&report["now_ns"]) - began, "{total}");
+    }
+}
+
 /// A fetch from an offset of the first partition.
 fn fetch_request(offset: i64, min_bytes: i32, max_wait_ms: i32) -> FetchRequest {
     let request = test_requests::fetch("t", 1 << 20, [(0, offset)]);

@@ -137,7 +137,9 @@ def record(context, folder):
         broker = broker_on(context, directory, shards)
         broker.prefix = ["env", f"LD_PRELOAD={clock}"]
         return broker
-    with broker_in_future(shards=3) as broker, Client(broker) as client:
+    spread = broker_in_future(shards=3)
+    spread.overrides["millrace.shards.active"] = 3
+    with spread as broker, Client(broker) as client:
         write_first_run(client)
         confluent.until((directory / "first/millrace-recovery-points-2").exists, "the third shard writes no recovery points")
     # The files of the third shard stay behind.

@@ -3,13 +3,16 @@
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use millrace_engine::boot::{ActiveShards, EngineSettings};
 use millrace_engine::shard::call::GetStats;
 use millrace_engine::shard::stats::MoveStats;
 use millrace_formats::types::{Nanos, ShardId};
 use millrace_io::join_all::join_all;
-use millrace_io::sim::{Fault, FaultRule, Sim};
+use millrace_io::sim::{Fault, FaultRule, OpKind, Sim};
+use millrace_metadata::broker_config::FixedBrokerConfig;
+use millrace_metadata::topic_config::TopicConfig;
 
 use crate::broker::harness::{
     SimClient, append, create_topic, delete_records, partition, read_all, read_part, run_broker,
@@ -207,4 +210,29 @@ fn deleted_records_stay_deleted_after_a_power_cut_at_any_time_after_a_move() {
             assert_eq!((part.log_start_offset, part.log_end_offset), (2, 3));
         });
     }
+}
+
+#[test]
+fn segment_whose_index_does_not_fit_on_the_disk_stays_readable_across_moves() {
+    let sim = Sim::new(7);
+    let index = format!("t0-0/{:020}.index", 0);
+    (0..200)
+        .for_each(|_| sim.add_fault(FaultRule::Next(OpKind::Write, index.clone(), Fault::NoSpace)));
+    let topic = TopicConfig { segment_bytes: 150_000, ..TopicConfig::default() };
+    let broker_config = Arc::new(FixedBrokerConfig::new(topic));
+    let active_shards = ActiveShards::Shuffled(300);
+    let shuffled = EngineSettings { broker_config, active_shards, ..settings(2) };
+    run_broker(&sim, shuffled, |client| async move {
+        create_topic(&client, "t0").await;
+        for _ in 0..9 {
+            append(&client, "t0", 60_000).await.unwrap();
+        }
+        sleep(&client, 120_000).await;
+        for _ in 0..50 {
+            sleep(&client, 200).await;
+            assert!(read_part(&client, "t0", 0).await.unwrap().bytes > 60_000);
+        }
+    });
+    let faults = sim.triggered_faults();
+    assert!(faults.iter().any(|it| it.contains("rebuilt")), "{faults:?}");
 }

@@ -40,7 +40,7 @@ struct BrokerLoad {
 pub struct InventoryGuard(Arc<BrokerLoad>);
 
 impl InventoryGuard {
-    /// If a move takes longer, a shard is stuck, which its missing reply shows.
+    /// A move takes longer only on a shard that is saturated or stuck. The inventory then begins anyway.
     pub const WAIT_MS_MAX: u64 = 2 * HANDOVER_PAUSE_MS_MAX;
 
     /// Whether a move has begun earlier, so that a partition could be found on two shards, or on none.

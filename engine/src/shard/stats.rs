@@ -180,6 +180,14 @@ pub struct ShardStats {
     pub transactions: TransactionStats,
 }
 
+impl ShardStats {
+    /// The partitions of the shard in any state.
+    #[must_use]
+    pub const fn partitions(&self) -> usize {
+        self.partitions_open + self.partitions_opening + self.partitions_failed
+    }
+}
+
 impl Shard {
     pub(super) fn stats(&self) -> ShardStats {
         let mut stats = ShardStats {

@@ -25,7 +25,7 @@ pub(super) async fn describe(broker: &Rc<Broker>) -> String {
         failed += stats.partitions_failed as u64;
         corrupt += stats.corrupt_ranges;
         lost += stats.unrecoverable_tails as u64;
-        partitions += stats.partitions_open + stats.partitions_opening + stats.partitions_failed;
+        partitions += stats.partitions();
         memory = stats.memory;
     }
     drop(inventory);

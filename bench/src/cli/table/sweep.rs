@@ -26,7 +26,7 @@ struct ScenarioPlan {
     counts: Vec<u16>,
     /// For each broker, in the order of the targets.
     plans: Vec<SidePlan>,
-    /// The number of shards of each broker. Kafka has none, so one broker stands for all numbers.
+    /// The number of shards of each broker. Kafka has no shards, so its runs are used at every point.
     shards: Vec<Option<u16>>,
 }
 
@@ -109,7 +109,7 @@ pub fn leave_cores_to_client(mut cores: CpuSet, args: &CompareArgs) -> Result<()
     sys::set_thread_affinity(&cores).map_err(io_error("cannot set the CPU affinity"))
 }
 
-/// All brokers take turns, so that a drift of the machine affects all numbers of shards. One that fails leaves the others their turns.
+/// All brokers take turns, so that a drift of the machine affects all numbers of shards. If one fails, the others continue.
 fn measure(plan: ScenarioPlan, number: usize, sweep: &mut Sweep) -> Result<(), StartError> {
     let ScenarioPlan { title, counts, plans, shards: shards_of } = plan;
     let mut workload = SweptWorkload { title: title.clone(), ..SweptWorkload::default() };

@@ -12,8 +12,7 @@ pub(super) async fn own(broker: &Broker) -> Shard {
     Shard {
         shard: shard.into(),
         log_dir: log_dirs[usize::from(shard) % log_dirs.len()].display().to_string(),
-        partitions: (stats.partitions_open + stats.partitions_opening + stats.partitions_failed)
-            as u64,
+        partitions: stats.partitions() as u64,
         connections: broker.metrics.counters().totals().connections_open,
         load: stats.moves.load(),
     }

@@ -22,6 +22,7 @@ use millrace_io::shortage::remedy_for;
 use millrace_metadata::controller::call::ReportOfflineLogDirs;
 
 use self::handover::Handover;
+use self::router::Route;
 use crate::background_turns::BackgroundTurn;
 use crate::disk_health::DiskMonitor;
 use crate::log_dir_move;
@@ -299,7 +300,9 @@ impl Driver {
                 taken += 1;
                 let is_forwarded = matches!(message, Message::Forwarded(..));
                 match self.client.receive(message) {
-                    Some(Event::Call(caller, call)) => self.route(now, caller, call, is_forwarded),
+                    Some(Event::Call(caller, call)) if is_forwarded => {
+                        self.route(now, caller, call, Route::Forwarded);
+                    }
                     Some(event) => self.deliver(now, event),
                     None => {}
                 }
@@ -328,7 +331,7 @@ impl Driver {
 
     fn deliver(&mut self, now: Clock, event: Event) {
         match event {
-            Event::Call(caller, call) => self.route(now, caller, call, false),
+            Event::Call(caller, call) => self.route(now, caller, call, Route::From(caller.shard)),
             Event::Tick if self.is_sealed => {}
             Event::Sent { id, result } => self.on_markers_sent(now, id, result),
             event => self.shard.on_event(now, event, &mut self.effects),

@@ -36,8 +36,13 @@ pub enum ActiveShards {
     ByLoad(usize),
     /// This many, or all if there are fewer. No partition moves.
     Fixed(ShardId),
-    /// All, and some partitions move at this interval in milliseconds.
-    Shuffled(u64),
+    /// This many, or all if there are fewer. Random partitions move between them.
+    Shuffled {
+        /// How many.
+        count: ShardId,
+        /// Between two moves.
+        interval_ms: u64,
+    },
 }
 
 struct Balancer {
@@ -54,12 +59,16 @@ struct Balancer {
 /// Returns when the broker stops, or at once if no partition can ever move.
 pub(crate) async fn run(client: ShardClient, active: ActiveShards) {
     let count = client.log_dir_count();
-    let of_dir = |dir| Vec::from_iter((0..client.shards()).skip(dir).step_by(count));
+    let shards = match active {
+        ActiveShards::Shuffled { count, .. } => count.min(client.shards()),
+        ActiveShards::ByLoad(_) | ActiveShards::Fixed(_) => client.shards(),
+    };
+    let of_dir = |dir| Vec::from_iter((0..shards).skip(dir).step_by(count));
     let log_dirs = Vec::from_iter((0..count).map(of_dir).filter(|shards| shards.len() > 1));
     let usable = match active {
         ActiveShards::ByLoad(cores) => ShardId::try_from(cores).unwrap_or(ShardId::MAX),
         ActiveShards::Fixed(count) => count,
-        ActiveShards::Shuffled(_) => 0,
+        ActiveShards::Shuffled { .. } => 0,
     };
     client.signals().loads.set_usable_shards(usable.min(client.shards()));
     let (resting_until, avoided_until, counted) = Default::default();
@@ -69,7 +78,7 @@ pub(crate) async fn run(client: ShardClient, active: ActiveShards) {
         _ if balancer.log_dirs.is_empty() => {}
         ActiveShards::ByLoad(cores) => balancer.follow_load(cores).await,
         ActiveShards::Fixed(_) => {}
-        ActiveShards::Shuffled(interval_ms) => balancer.shuffle(interval_ms).await,
+        ActiveShards::Shuffled { interval_ms, .. } => balancer.shuffle(interval_ms).await,
     }
 }
 

@@ -35,8 +35,10 @@ pub(super) async fn assign_shards(
     let (log_dirs, shards) = (client.log_dirs(), settings.shards);
     let fixed = match settings.active_shards {
         ActiveShards::ByLoad(_) if usize::from(shards) > log_dirs.count() => None,
-        ActiveShards::Fixed(count) => Some(count.min(shards)),
-        ActiveShards::ByLoad(_) | ActiveShards::Shuffled(_) => Some(shards),
+        ActiveShards::Fixed(count) | ActiveShards::Shuffled { count, .. } => {
+            Some(count.min(shards))
+        }
+        ActiveShards::ByLoad(_) => Some(shards),
     };
     if let Some(active) = fixed {
         return Ok(ShardAssignments::new(log_dirs, active, image, moved));

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use millrace_base::limits::{HANDOVER_PAUSE_MS_MAX, HANDOVER_WAIT_MS};
 use millrace_base::typed_call::TypedCall;
 use millrace_formats::types::{Clock, Nanos, TopicPartition};
+use millrace_io::join_all::join_all;
 use millrace_metadata::owners::LastMove;
 
 use super::Driver;
@@ -225,14 +226,20 @@ impl Driver {
         // Once the new shard has appended, no reader may rely on a view of this one.
         self.publish();
         let arrived = client.call(step.to, Arrive(Box::new(arrival)));
+        let rerouted = client.call(client.shard(), route.clone());
         self.env.spawn(async move {
+            rerouted.await;
+            drop(client.call(step.to, EndArrival(client.shard())));
             arrived.await;
-            let calls = (0..client.shards()).map(|shard| (shard, route.clone()));
-            for rerouted in client.call_all(calls.collect()) {
-                rerouted.await;
-            }
-            client.call(step.to, EndArrival).await;
+            client.call(step.to, EndArrival(step.to)).await;
             let pause_ns = client.env().now().0.saturating_sub(since.0);
+            // Only now, because most of them sleep, and would take the cores of the two. Until then, their calls are forwarded.
+            let others = (0..client.shards()).filter(|it| ![client.shard(), step.to].contains(it));
+            let reroute = async |shard| {
+                client.call(shard, route.clone()).await;
+                client.call(step.to, EndArrival(shard)).await;
+            };
+            join_all(others.map(reroute)).await;
             let departed = Departed { partitions: route.partitions.len(), pause_ns };
             client.reply(reply.caller, <Depart as TypedCall<Call>>::wrap_reply(departed));
             client.env().notify();
@@ -242,6 +249,7 @@ impl Driver {
     pub(super) fn adopt(&mut self, now: Clock, Arrival { route, partitions }: Arrival) {
         self.reroute(&route);
         self.handover.arriving.extend(route.partitions.iter().copied());
+        self.handover.awaited.extend(0..self.client.shards());
         for (partition, dir, attached) in partitions {
             let client = self.client.clone();
             self.storage.adopt_dir(&partition.log.dir, dir, move |event| client.push(event));

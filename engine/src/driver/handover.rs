@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 
 use millrace_base::limits::LOAD_SAMPLE_MS;
 use millrace_coordinators::coordinator::{SendError, SendId};
-use millrace_formats::types::{Clock, Nanos, TopicPartition};
+use millrace_formats::types::{Clock, Nanos, ShardId, TopicPartition};
 
 use super::Driver;
 use super::departure::{Arrival, Departure};
+use super::router::Route;
 use crate::balancer::policy::is_worth_a_look;
 use crate::rpc::CONTROLLER_SHARD;
 use crate::shard::call::{Call, Caller, ReplyTo};
@@ -23,8 +24,10 @@ pub(super) struct Handover {
     pub departure: Option<Departure>,
     /// Partitions for which their previous shard may still forward calls.
     pub arriving: BTreeSet<TopicPartition>,
+    /// The shards whose earlier calls to these partitions may not have arrived yet.
+    pub awaited: BTreeSet<ShardId>,
     /// Calls that wait for the end of a move, in order of arrival.
-    pub held: Vec<(Caller, Call)>,
+    pub held: Vec<(Caller, Call, Route)>,
     /// Only the writes that an iteration has issued are known.
     saves: Vec<(ReplyTo<SaveOffsets>, Option<CheckpointWrites>)>,
     metadata_waiter: Option<ReplyTo<HoldMetadata>>,
@@ -74,7 +77,10 @@ impl Driver {
                 caller.of(&call).with(())
             }
             HandoverCall::EndArrival(call) => {
-                self.handover.arriving.clear();
+                self.handover.awaited.remove(&call.0);
+                if self.handover.awaited.is_empty() {
+                    self.handover.arriving.clear();
+                }
                 self.release_calls(now);
                 caller.of(&call).with(())
             }

@@ -18,6 +18,13 @@ enum Way {
     On(ShardId),
 }
 
+/// How a call has reached this shard.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Route {
+    From(ShardId),
+    Forwarded,
+}
+
 /// What a read that was passed on needs besides the joined results.
 struct WholeRead {
     items: Vec<ReadItem>,
@@ -34,7 +41,7 @@ impl WholeRead {
 
 impl Driver {
     #[inline]
-    pub(super) fn route(&mut self, now: Clock, caller: Caller, call: Call, is_forwarded: bool) {
+    pub(super) fn route(&mut self, now: Clock, caller: Caller, call: Call, route: Route) {
         if self.is_sealed {
             return;
         }
@@ -42,11 +49,12 @@ impl Driver {
             return self.call_shard(now, caller, call);
         }
         let (helps_to_drain, is_of_fetcher) = (call.helps_to_drain(), call.is_of_fetcher());
-        let may_overtake = is_forwarded || inject_fault!(OvertakeForwardedCalls);
+        let could_overtake = matches!(route, Route::From(shard) if self.handover.awaited.contains(&shard))
+            && !inject_fault!(OvertakeForwardedCalls);
         let way = |id: TopicPartition| {
             let is_leaving =
                 self.handover.departure.as_ref().is_some_and(|it| it.holds(id, helps_to_drain));
-            if is_leaving || (!may_overtake && self.handover.arriving.contains(&id)) {
+            if is_leaving || (could_overtake && self.handover.arriving.contains(&id)) {
                 return Way::Later;
             }
             self.client.moved_to(id).filter(|_| !is_of_fetcher).map_or(Way::Here, Way::On)
@@ -57,19 +65,19 @@ impl Driver {
         }
         let read = if let Call::Read(read) = &call { Some(WholeRead::of(read)) } else { None };
         let parts = call.split(offsets_topic, way);
-        self.call_in_parts(now, caller, parts, read);
+        self.call_in_parts(now, (caller, route), parts, read);
     }
 
     #[cold]
     fn call_in_parts(
         &mut self,
         now: Clock,
-        caller: Caller,
+        (caller, route): (Caller, Route),
         mut parts: Vec<Part<Way>>,
         read: Option<WholeRead>,
     ) {
         if let [Part { key: Way::Later, .. }] = parts[..] {
-            return self.handover.held.push((caller, parts.remove(0).call));
+            return self.handover.held.push((caller, parts.remove(0).call, route));
         }
         let mut pending = Vec::with_capacity(parts.len());
         for Part { key, positions, call } in parts {
@@ -77,7 +85,7 @@ impl Driver {
             pending.push((positions, reply));
             match key {
                 Way::Here => self.call_shard(now, own, call),
-                Way::Later => self.handover.held.push((own, call)),
+                Way::Later => self.handover.held.push((own, call, route)),
                 Way::On(shard) => self.client.forward(shard, own, call),
             }
         }
@@ -105,8 +113,8 @@ impl Driver {
 
     /// Routes the calls that have waited again, in their order.
     pub(super) fn release_calls(&mut self, now: Clock) {
-        for (caller, call) in std::mem::take(&mut self.handover.held) {
-            self.route(now, caller, call, false);
+        for (caller, call, route) in std::mem::take(&mut self.handover.held) {
+            self.route(now, caller, call, route);
         }
     }
 }

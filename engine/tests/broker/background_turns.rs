@@ -98,7 +98,7 @@ fn partition_that_moves_between_shards_misses_no_scrub() {
     let topic = TopicConfig { segment_bytes: 150_000, ..TopicConfig::default() };
     let broker_config = Arc::new(FixedBrokerConfig::new(topic));
     let scrub = ScrubSettings { interval_ms: START_MS, bytes_per_second: 1 << 30 };
-    let active_shards = ActiveShards::Shuffled(7_000);
+    let active_shards = ActiveShards::Shuffled { count: 3, interval_ms: 7_000 };
     let settings = EngineSettings { broker_config, scrub, active_shards, ..settings(3) };
     run_broker(&Sim::new(1), settings, |client| async move {
         fill(&client, 1).await;

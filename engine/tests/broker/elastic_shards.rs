@@ -170,7 +170,8 @@ fn skewed_load_is_spread_evenly_and_then_stays() {
 #[test]
 fn partition_stays_and_takes_appends_while_its_segment_cannot_be_written() {
     let sim = Rc::new(Sim::new(5));
-    let (machine, shuffled) = (Rc::clone(&sim), ActiveShards::Shuffled(10));
+    let (machine, shuffled) =
+        (Rc::clone(&sim), ActiveShards::Shuffled { count: ShardId::MAX, interval_ms: 10 });
     run_broker(
         &sim,
         EngineSettings { active_shards: shuffled, ..settings(3) },
@@ -191,7 +192,10 @@ fn partition_stays_and_takes_appends_while_its_segment_cannot_be_written() {
 fn deleted_records_stay_deleted_after_a_power_cut_at_any_time_after_a_move() {
     for delay_ms in [0, 1, 3, 10, 100, 900, 1_100, 3_000] {
         let sim = Sim::new(delay_ms);
-        let shuffled = EngineSettings { active_shards: ActiveShards::Shuffled(300), ..settings(3) };
+        let shuffled = EngineSettings {
+            active_shards: ActiveShards::Shuffled { count: ShardId::MAX, interval_ms: 300 },
+            ..settings(3)
+        };
         run_broker(&sim, shuffled, move |client| async move {
             create_topic(&client, "t0").await;
             for _ in 0..3 {
@@ -220,7 +224,7 @@ fn segment_whose_index_does_not_fit_on_the_disk_stays_readable_across_moves() {
         .for_each(|_| sim.add_fault(FaultRule::Next(OpKind::Write, index.clone(), Fault::NoSpace)));
     let topic = TopicConfig { segment_bytes: 150_000, ..TopicConfig::default() };
     let broker_config = Arc::new(FixedBrokerConfig::new(topic));
-    let active_shards = ActiveShards::Shuffled(300);
+    let active_shards = ActiveShards::Shuffled { count: ShardId::MAX, interval_ms: 300 };
     let shuffled = EngineSettings { broker_config, active_shards, ..settings(2) };
     run_broker(&sim, shuffled, |client| async move {
         create_topic(&client, "t0").await;

@@ -6,8 +6,7 @@ use super::prometheus::{Exposition, MetricType};
 use super::queue::ShardReport;
 
 pub(super) fn put_moves(out: &mut Exposition, reports: &[ShardReport]) {
-    let is_active = |it: &&ShardReport| it.stats.partitions_open + it.stats.partitions_opening > 0;
-    let active = reports.iter().filter(is_active).count();
+    let active = reports.iter().filter(|it| it.stats.partitions() > 0).count();
     out.family(MetricType::Gauge, "millrace_shards_active", "Shards that have partitions.")
         .put(&[], active);
     let help = "Partitions that have moved to another shard.";

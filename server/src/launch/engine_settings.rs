@@ -166,12 +166,13 @@ fn active_shards(config: &BrokerConfig) -> ActiveShards {
         0 => std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
         pinned => pinned,
     };
-    let fixed = config.fixed_active_shards().map(ActiveShards::Fixed);
-    config
-        .shuffle_ms()
-        .map(ActiveShards::Shuffled)
-        .or(fixed)
-        .unwrap_or_else(|| ActiveShards::ByLoad(cores()))
+    match (config.fixed_active_shards(), config.shuffle_ms()) {
+        (count, Some(interval_ms)) => {
+            ActiveShards::Shuffled { count: count.unwrap_or(config.millrace.shards), interval_ms }
+        }
+        (Some(count), None) => ActiveShards::Fixed(count),
+        (None, None) => ActiveShards::ByLoad(cores()),
+    }
 }
 
 /// The core of each shard: `millrace.pin.cores`, or a choice among the cores that this process may use.
@@ -213,8 +214,8 @@ pub(super) fn log_resources(config: &BrokerConfig, settings: &EngineSettings) {
         ActiveShards::Fixed(count) => {
             tracing::info!("active shards: {count} (millrace.shards.active)")
         }
-        ActiveShards::Shuffled(ms) => tracing::info!(
-            "partitions move between shards every {ms} ms, which is slow and only meant for tests (millrace.shards.shuffle.ms)"
+        ActiveShards::Shuffled { count, interval_ms } => tracing::info!(
+            "partitions move between {count} shards every {interval_ms} ms, which is slow and only meant for tests (millrace.shards.shuffle.ms)"
         ),
     }
     let (memory, cache) =
@@ -241,7 +242,11 @@ mod tests {
             ("millrace.shards.active=3", ActiveShards::Fixed(3)),
             ("millrace.shards.active=1", ActiveShards::Fixed(2)),
             ("millrace.shards.active=9", ActiveShards::Fixed(5)),
-            ("millrace.shards.active=3\nmillrace.shards.shuffle.ms=7", ActiveShards::Shuffled(7)),
+            ("millrace.shards.shuffle.ms=7", ActiveShards::Shuffled { count: 5, interval_ms: 7 }),
+            (
+                "millrace.shards.active=3\nmillrace.shards.shuffle.ms=7",
+                ActiveShards::Shuffled { count: 3, interval_ms: 7 },
+            ),
         ] {
             let engine = settings(&format!("log.dirs=/a,/b\nmillrace.shards=5\n{properties}"));
             assert_eq!(engine.active_shards, expected, "{properties}");

@@ -82,8 +82,8 @@ fn settings(setup: BrokerConfig) -> EngineSettings {
     EngineSettings {
         shards: setup.shards,
         active_shards: match setup.wal_bytes / WAL_FILE_BYTES.get() {
-            3 => ActiveShards::Shuffled(1),
-            5 => ActiveShards::Shuffled(20),
+            3 => ActiveShards::Shuffled { count: setup.shards, interval_ms: 1 },
+            5 => ActiveShards::Shuffled { count: setup.shards, interval_ms: 20 },
             _ => ActiveShards::Fixed(setup.shards),
         },
         memory_bytes: setup.memory_bytes,

@@ -4,7 +4,7 @@ use std::any::Any;
 use std::sync::Arc;
 
 use millrace_coordinators::coordinator::{SendError, SendId};
-use millrace_formats::types::TopicPartition;
+use millrace_formats::types::{ShardId, TopicPartition};
 use millrace_metadata::owners::LastMove;
 
 use crate::shard::nested_calls::nested_calls;
@@ -69,11 +69,12 @@ pub struct Depart(pub LastMove);
 pub struct Departed {
     /// The others have stayed.
     pub partitions: usize,
-    /// For how long their calls have waited. Nanoseconds.
+    /// For how long the calls of the two shards have waited. Those of another shard do not wait for a third. Nanoseconds.
     pub pause_ns: u64,
 }
 
-/// Hands the new shard the state of the partitions, which only drivers know. It takes forwarded calls from then on.
+/// Hands the new shard the state of the partitions, which only drivers know. It takes forwarded calls from then on. This is also
+/// its [`Reroute`].
 #[derive(Debug)]
 pub struct Arrive(pub Box<dyn Any + Send>);
 
@@ -86,9 +87,9 @@ pub struct Reroute {
     pub step: LastMove,
 }
 
-/// Tells the new shard that all earlier calls have been forwarded, so that it can take those that came directly.
+/// Tells the new shard that all earlier calls of this shard have been forwarded, so that it can take those that came directly.
 #[derive(Debug)]
-pub struct EndArrival;
+pub struct EndArrival(pub ShardId);
 
 /// Makes the new shard write its checkpoint files. The reply is true once they are durable.
 #[derive(Debug)]

@@ -170,8 +170,6 @@ impl CorruptRanges {
     pub(crate) fn adopt(&self, dir: &PartitionDir, moving: MovingCorruption) {
         for ((_, base), known) in moving.0 {
             self.has_news.update(|has_news| has_news || known.damaged_in.is_some());
-            // On a full disk, a rebuilt index was only in the cache of the old shard, so this one must be free to rebuild it.
-            let known = SegmentCorruption { verified_at: None, ..known };
             self.segments.borrow_mut().insert((dir.incarnation, base), known);
         }
     }

@@ -35,7 +35,7 @@ pub struct SuspectSegment {
 }
 
 impl Storage {
-    /// Reads a whole segment, unless that was done a moment ago. Returns whether it did.
+    /// Reads a whole segment, unless that was done a moment ago and it has an index. Returns whether it did.
     pub(crate) async fn verify_segment(
         &self,
         dir: &PartitionDir,
@@ -43,7 +43,10 @@ impl Storage {
     ) -> Result<bool, StorageError> {
         let permit = self.0.verify_permits.acquire().await;
         let (corrupt_ranges, now) = (&self.0.corrupt_ranges, self.env().now());
-        if !corrupt_ranges.is_verification_due(dir, suspect.base_offset, now) {
+        // On a full disk, a rebuilt index is only in the cache, which can lose it at any time.
+        let lacks_index = suspect.is_sealed
+            && self.sealed_index(dir, suspect.base_offset, suspect.content_end).await?.is_none();
+        if !lacks_index && !corrupt_ranges.is_verification_due(dir, suspect.base_offset, now) {
             return Ok(false);
         }
         corrupt_ranges.mark_verified(dir, suspect.base_offset, now);
@@ -51,9 +54,7 @@ impl Storage {
             corrupt_ranges.mark_damaged(dir, suspect.base_offset);
             return Ok(false);
         };
-        let is_usable =
-            self.sealed_index(dir, suspect.base_offset, suspect.content_end).await?.is_some();
-        if suspect.is_sealed && (found.corrupt_ranges.is_empty() || !is_usable) {
+        if lacks_index || (suspect.is_sealed && found.corrupt_ranges.is_empty()) {
             self.rebuild_index(dir, &found).await;
         }
         corrupt_ranges.add(dir, suspect.base_offset, found.corrupt_ranges);

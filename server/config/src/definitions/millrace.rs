@@ -8,7 +8,7 @@ definitions! {
     "millrace.shards.active" Int null [Between(1, 128)] Medium supported
         "Number of shards that have partitions, which then never move. It is raised to the number of `log.dirs`, and lowered to `millrace.shards`. By default, the broker uses as few shards as its load needs, and moves partitions while it runs.";
     "millrace.shards.shuffle.ms" Long null [AtLeast(1)] Low supported
-        "For tests of a deployment: moves random partitions between the shards at this interval, instead of following the load. It overrides `millrace.shards.active`.";
+        "For tests of a deployment: moves random partitions at this interval, instead of following the load. It uses all shards, or as many as `millrace.shards.active` says.";
     "millrace.pin.cores" List "" [DistinctList] Medium supported
         "Cores that the shards are pinned to, one per shard, such as `0-3,8`. By default, the broker picks different physical cores, on one NUMA node for each log directory if possible; it does not pin a single shard on a machine with several cores, nor shards whose number a CPU quota or another limit has lowered.";
     "millrace.memory.bytes" Long "536870912" [AtLeast(16_777_216)] High supported

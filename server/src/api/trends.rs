@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use millrace_coordinators::group::GroupState;
 use millrace_engine::shard::inventory::ListGroups;
-use millrace_formats::types::{LeaderEpoch, Nanos};
+use millrace_formats::types::{LeaderEpoch, Nanos, ShardId};
 
 use super::{Broker, on_shard};
 
@@ -34,7 +34,7 @@ pub(super) struct Trends {
     elections: VecDeque<Nanos>,
     /// The totals of each minute, beginning with the latest.
     requests: [Requests; 2 * LATENCY_MINUTES + 1],
-    /// For how many minutes each group has been rebalancing.
+    /// For how many minutes each group has been rebalancing. Shard 0 has all, because groups move between shards.
     rebalances: BTreeMap<Arc<str>, u32>,
 }
 
@@ -100,7 +100,13 @@ async fn watch_minutes(broker: Rc<Broker>) {
         if broker.client.is_stopping() {
             return;
         }
-        let rebalancing = rebalancing_groups(&broker).await;
+        let mut rebalancing = Vec::new();
+        if broker.client.shard() == 0 {
+            let _inventory = broker.client.begin_inventory().await;
+            for shard in 0..broker.client.shards() {
+                rebalancing.extend(rebalancing_groups(&broker, shard).await);
+            }
+        }
         let latency = &broker.stages.borrow().produce.total;
         let slow = latency.buckets().filter(|(ns, _)| *ns > SLOW_NS).map(|(_, count)| count).sum();
         broker
@@ -110,11 +116,11 @@ async fn watch_minutes(broker: Rc<Broker>) {
     }
 }
 
-async fn rebalancing_groups(broker: &Broker) -> Vec<Arc<str>> {
+async fn rebalancing_groups(broker: &Broker, shard: ShardId) -> Vec<Arc<str>> {
     use GroupState::{Assigning, CompletingRebalance, PreparingRebalance, Reconciling};
     let (mut found, mut after) = (Vec::new(), None);
     loop {
-        let slice = broker.client.call(broker.client.shard(), ListGroups { after }).await;
+        let slice = broker.client.call(shard, ListGroups { after }).await;
         let rebalancing = slice.items.into_iter().filter(|it| {
             matches!(it.state, PreparingRebalance | CompletingRebalance | Assigning | Reconciling)
         });

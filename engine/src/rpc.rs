@@ -538,10 +538,13 @@ impl ShardClient {
         }
     }
 
-    /// Sends a message to another shard of the log directory. Some need not wake a host that is writing an entry.
+    /// Sends a message to another shard of the log directory. Some need not wake a host that is writing an entry, and a shard without
+    /// partitions reads the policy when it gets some.
     pub(crate) fn tell(&self, shard: ShardId, message: CommitMessage) {
+        let BrokerSignals { activity, loads, .. } = &self.0.signals;
         let may_wait = message.can_wait_for_entry();
-        let needs_wake_up = || !(may_wait && self.0.signals.activity.is_writing_wal(shard));
+        let is_unused = matches!(message, CommitMessage::Policy(_)) && !loads.is_active(shard);
+        let needs_wake_up = || !(is_unused || (may_wait && activity.is_writing_wal(shard)));
         self.send_with(shard, Message::Commit(self.0.shard, message), needs_wake_up);
     }
 

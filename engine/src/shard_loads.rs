@@ -64,6 +64,7 @@ struct ShardLoad {
     expires: AtomicU64,
     /// The last time at which the shard was not saturated.
     unsaturated: AtomicU64,
+    is_active: AtomicBool,
     expects_partitions: AtomicBool,
     departures: [AtomicU64; MoveReason::ALL.len()],
     pauses: AtomicU64,
@@ -117,11 +118,17 @@ impl ShardLoads {
     }
 
     /// A shard has got its first partition, or lost its last one.
-    pub(crate) fn count_active(&self, is_active: bool) {
+    pub(crate) fn set_active(&self, shard: ShardId, is_active: bool) {
+        self.of(shard).is_active.store(is_active, Relaxed);
         match is_active {
             true => self.broker.active_shards.fetch_add(1, Relaxed),
             false => self.broker.active_shards.fetch_sub(1, Relaxed),
         };
+    }
+
+    /// Whether a shard has partitions.
+    pub(crate) fn is_active(&self, shard: ShardId) -> bool {
+        self.of(shard).is_active.load(Relaxed)
     }
 
     /// The number of shards that have partitions, and at least one.

@@ -21,6 +21,9 @@ use crate::shard::follower_fetches::FollowerFetches;
 use crate::shard_loads::ShardLoads;
 use crate::wakers::Wakers;
 
+/// How many shards without partitions the watchdog wakes at a time.
+const UNUSED_PROBES_MAX: u64 = 4;
+
 /// The signals of one broker. Clones share them.
 #[derive(Clone)]
 pub struct BrokerSignals {
@@ -342,10 +345,13 @@ pub struct Watchdog {
 }
 
 impl Watchdog {
-    /// Wakes the shards that have not run since the previous probe. The others have shown that they are not stuck.
-    pub fn probe(&self) {
+    /// Wakes the shards that have not run since the previous probe. The others have shown that they are not stuck. Those without partitions
+    /// take turns by `round`, because many wake-ups at once delay the active shards that share their cores.
+    pub fn probe(&self, round: u64, loads: &ShardLoads) {
+        let turns = (self.is_quiet.len() as u64).div_ceil(UNUSED_PROBES_MAX);
         for (shard, is_quiet) in (0..).zip(&*self.is_quiet) {
-            if is_quiet.swap(true, Ordering::Relaxed) {
+            let has_turn = loads.is_active(shard) || u64::from(shard) % turns == round % turns;
+            if is_quiet.swap(true, Ordering::Relaxed) && has_turn {
                 self.wake(shard);
             }
         }
@@ -452,6 +458,24 @@ impl ShardWakeUp {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn watchdog_probes_active_shards_each_time_and_few_of_the_others() {
+        let sim = millrace_io::sim::Sim::new(1);
+        let signals = BrokerSignals::new((0..63).map(|shard| sim.env(shard).waker()).collect());
+        signals.loads.set_active(5, true);
+        let mut probed = std::collections::BTreeSet::new();
+        signals.watchdog.probe(0, &signals.loads);
+        for round in 1..=16 {
+            signals.watchdog.probe(round, &signals.loads);
+            let pending = &signals.watchdog.pending;
+            let woken = (0..63).filter(|shard| pending[*shard].swap(false, Ordering::SeqCst));
+            let woken = Vec::from_iter(woken);
+            assert!(woken.contains(&5) && woken.len() <= 5, "{woken:?}");
+            probed.extend(woken);
+        }
+        assert_eq!(probed.len(), 63);
+    }
 
     #[test]
     fn only_one_shard_begins_a_transfer_and_pays_for_its_real_size() {

@@ -125,7 +125,7 @@ impl Driver {
         let loads = &self.client.signals().loads;
         if self.handover.is_active != self.shard.has_partitions() {
             self.handover.is_active = self.shard.has_partitions();
-            loads.count_active(self.handover.is_active);
+            loads.set_active(self.client.shard(), self.handover.is_active);
         }
         self.shard.set_active_shards(loads.active_shards());
         if now.monotonic.ms_since(self.handover.sample.0) >= LOAD_SAMPLE_MS {

@@ -240,3 +240,25 @@ fn segment_whose_index_does_not_fit_on_the_disk_stays_readable_across_moves() {
     let faults = sim.triggered_faults();
     assert!(faults.iter().any(|it| it.contains("rebuilt")), "{faults:?}");
 }
+
+#[test]
+fn slow_third_shard_does_not_extend_the_pause_of_a_move() {
+    let sim = Sim::new(8);
+    let (slow, active_shards) = (sim.env(2), ActiveShards::Shuffled { count: 2, interval_ms: 50 });
+    slow.simulated().set_batch_cost(2_000_000_000);
+    run_broker(&sim, EngineSettings { active_shards, ..settings(3) }, |client| async move {
+        let producers = produce(&client, &[0.1; 4]).await;
+        slow.clone().spawn(async move {
+            for _ in 0..10 {
+                slow.spend_on_batches(1);
+                slow.sleep_until(slow.now().plus_ms(1)).await;
+            }
+        });
+        let before = pauses(&client).await;
+        sleep(&client, 25_000).await;
+        finish(&client, &producers).await;
+        assert!(pauses(&client).await > before + 10);
+        let longest = stats(&client).await.iter().map(|it| it.pause_ns_max).max().unwrap();
+        assert!(longest < 700_000_000, "{longest}");
+    });
+}

@@ -281,7 +281,7 @@ impl Node<'_> {
                 self.repeated.end_interval();
             }
             if let Some(signals) = broker {
-                signals.watchdog.probe();
+                signals.watchdog.probe(round, &signals.loads);
                 self.admin_state.set_stalled_writes(writes.check(&signals.write_progress));
             }
             if let Some(name) = self.termination.wait(Duration::from_millis(WATCHDOG_INTERVAL_MS)) {

@@ -21,7 +21,7 @@ use crate::measure::second_stats::SecondStats;
 use crate::result::{DiskLimitSummary, RunContext, RunResult, TargetSummary};
 use crate::stages::poller::StagePoller;
 use crate::sys;
-use crate::target::durability;
+use crate::target::{congestion_control, durability};
 use crate::terminal;
 use crate::wire;
 use crate::wire::cluster_offsets::ClusterOffsets;
@@ -192,6 +192,7 @@ impl Session<'_> {
                 produce_version: workload.produce_version(target.produce_version),
                 fetch_version: target.fetch_version,
                 durability: durability::read(target, workload.acks, &broker_pids),
+                congestion_control: broker_pid.and_then(congestion_control::read),
                 disk_limit: self.disk_limit,
             },
             broker_pids,

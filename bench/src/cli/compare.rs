@@ -35,7 +35,7 @@ const EXAMPLES: &str = "Examples:
     millrace-bench compare kafka kafka --rate 10k
   Print a table of all scenarios:
     millrace-bench compare millrace kafka --all-scenarios --broker-core 0 --client-core 1
-  Measure the main workloads in their steady state, and draw a chart:
+  Measure the main workloads with default settings, and draw a chart:
     millrace-bench compare millrace kafka --headline --broker-core 0 --client-core 1 --out headline
   Plot how millrace scales with its shards:
     millrace-bench compare millrace --shards 1,7,15 --threads 4 --client-core 0 --out sweep
@@ -65,14 +65,13 @@ pub struct CompareArgs {
     /// of targets is allowed, and the report in --out plots their results against the shards.
     #[arg(long, value_name = "COUNTS|auto", conflicts_with = "all_scenarios")]
     pub shards: Option<ShardCounts>,
-    /// Print a table of the main workloads, or of each --scenario, in the steady state: retention deletes segments, and the warm-up
-    /// lasts until the targets stop improving. The defaults become --duration 30s --warmup 1s. --shards adds rows, and --out gets
-    /// headline.md and the chart headline.svg.
+    /// Print a table of the main workloads, or of each --scenario, with default settings. The warm-up lasts until the targets stop
+    /// improving. The defaults become --shards 15 --duration 10s --warmup 1s. --out gets headline.md and the chart headline.svg.
     #[arg(long, conflicts_with = "all_scenarios")]
     pub headline: bool,
-    /// How much the topic of a --headline row retains, in all partitions together.
-    #[arg(long, value_name = "SIZE", default_value = "768MiB", value_parser = parse::bytes, requires = "headline")]
-    pub retention: u64,
+    /// Let retention delete small segments in all --headline rows, for runs of 30s. The size is that of all partitions together.
+    #[arg(long, value_name = "SIZE", value_parser = parse::bytes, requires = "headline")]
+    pub retention: Option<u64>,
     /// Number of pairs of runs, in the order A B, B A, A B, ...
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(2..))]
     pub pairs: u16,

@@ -15,6 +15,7 @@ use crate::sys;
 use crate::target::acls;
 use crate::target::broker::BrokerProcess;
 use crate::target::cluster::{ClusterSpec, Product};
+use crate::target::congestion_control;
 use crate::target::disk_limit::DiskLimit;
 use crate::target::filesystem;
 use crate::target::kafka::{self, FlushPolicy, Kafka};
@@ -90,6 +91,10 @@ pub struct StartArgs {
     /// Limit the memory of started brokers, including their page cache, as a container does. Kafka needs at least 768MiB. Needs root.
     #[arg(long, value_name = "BYTES", value_parser = parse::bytes, conflicts_with = "cluster")]
     memory_limit: Option<u64>,
+    /// TCP congestion control of started brokers, such as bbr or cubic [default: that of the machine]. Needs root unless it is in
+    /// net.ipv4.tcp_allowed_congestion_control.
+    #[arg(long, value_name = "NAME")]
+    pub congestion_control: Option<String>,
     /// Directory for downloaded Kafka libraries [default: the cache directory of the user].
     #[arg(long, value_name = "DIR")]
     kafka_cache: Option<PathBuf>,
@@ -251,6 +256,11 @@ impl StartArgs {
         &self.data_dir
     }
 
+    /// `millrace.shards`, if `--millrace-override` has it.
+    pub fn shards(&self) -> Option<u16> {
+        self.millrace_override.iter().rfind(|(name, _)| name == "millrace.shards")?.1.parse().ok()
+    }
+
     /// The same flags without `--disk-limit`, and its value.
     pub fn without_disk_limit(&self) -> (Self, Option<DiskLimit>) {
         (Self { disk_limit: None, ..self.clone() }, self.disk_limit)
@@ -359,14 +369,10 @@ impl StartArgs {
             _ => self.security.apply_to_started()?,
         };
         let mut broker = match target {
-            TargetSpec::Address(_) if self.disk_limit.is_some() => {
-                let text =
-                    "--disk-limit needs a broker that this program starts (--millrace or --kafka)";
-                return Err(StartError::Usage(text.into()));
-            }
-            TargetSpec::Address(_) if self.memory_limit.is_some() => {
-                let text = "--memory-limit needs a broker that this program starts (--millrace or --kafka)";
-                return Err(StartError::Usage(text.into()));
+            TargetSpec::Address(_) if let Some(flag) = self.flag_for_started_brokers() => {
+                return Err(StartError::Usage(format!(
+                    "{flag} needs a broker that this program starts (--millrace or --kafka)"
+                )));
             }
             TargetSpec::Address(address) => {
                 let (label, address) = (address.clone(), address.clone());
@@ -408,6 +414,7 @@ impl StartArgs {
         if let Some(limit) = self.disk_limit {
             broker.limit_disk(limit)?;
         }
+        self.set_congestion_control(&broker)?;
         if let Some(bytes) = self.memory_limit {
             broker.label += &format!(" in {} MiB", bytes >> 20);
         }
@@ -423,6 +430,25 @@ impl StartArgs {
             address,
             broker: Some(broker),
             kafka_cache: self.kafka_cache.clone(),
+        })
+    }
+
+    fn flag_for_started_brokers(&self) -> Option<&'static str> {
+        let flags = [
+            self.disk_limit.map(|_| "--disk-limit"),
+            self.memory_limit.map(|_| "--memory-limit"),
+            self.congestion_control.as_ref().map(|_| "--congestion-control"),
+        ];
+        flags.into_iter().flatten().next()
+    }
+
+    fn set_congestion_control(&self, broker: &BrokerProcess) -> Result<(), StartError> {
+        let Some(name) = &self.congestion_control else { return Ok(()) };
+        let set = broker.pids().into_iter().try_for_each(|pid| congestion_control::set(pid, name));
+        set.map_err(|error| {
+            StartError::Usage(format!(
+                "cannot use the congestion control {name}, which the kernel must have and allow (net.ipv4.tcp_allowed_congestion_control): {error}"
+            ))
         })
     }
 

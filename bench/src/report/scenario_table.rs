@@ -18,7 +18,7 @@ const POSTPONED_PARTITION_BYTES: f64 = 1024.0 * 1024.0;
 const LATENCY_TITLE: &str = "p99, ms";
 const WRITTEN_TITLE: &str = "written";
 /// A headline row with shorter runs has a caveat.
-const SUSTAINED_S_MIN: f64 = 30.0;
+const SUSTAINED_S_MIN: f64 = 10.0;
 /// Longer reasons are shortened. Standard error has the whole text.
 const REASON_CHARS_MAX: usize = 200;
 
@@ -215,17 +215,35 @@ fn median_note(results: &RowResults) -> Option<String> {
         .then(|| format!("p50, ms: {}", format_pairs(&pairs, false, false)))
 }
 
-/// The acknowledgements do not show where consumers read.
+/// The acknowledgements show neither where consumers read nor whether they keep up.
 fn end_to_end_note(results: &RowResults) -> Option<String> {
     let workload = results.runs[0].first().map(|run| &run.workload);
-    workload.filter(|it| it.fetch_from == FetchFrom::Follower || it.share.is_some())?;
+    workload.filter(|it| {
+        results.is_headline || it.fetch_from == FetchFrom::Follower || it.share.is_some()
+    })?;
     let against = |read: fn(&LatencySummary) -> f64| {
         results.against(" ms", |run| {
             let latency = &run.end_to_end.latency_us;
-            (latency.count > 0).then(|| read(latency) / 1e3)
+            let is_replay = results.is_headline && run.produce.is_none();
+            (latency.count > 0 && !is_replay).then(|| read(latency) / 1e3)
         })
     };
     Some(format!("end to end, p50 {}, p99 {}", against(|it| it.p50)?, against(|it| it.p99)?))
+}
+
+fn request_note(results: &RowResults) -> Option<String> {
+    let pairs = results.pairs(|run| run.broker.cpu_us_per_request);
+    (results.is_headline && !pairs.is_empty())
+        .then(|| format!("CPU, µs per request: {}", format_pairs(&pairs, false, false)))
+}
+
+fn replay_note(results: &RowResults) -> Option<String> {
+    let run = results.runs[0].first().filter(|it| results.is_headline && it.produce.is_none())?;
+    let from_disk = results.against(" %", |run| {
+        Some(100.0 * run.broker.read_bytes? as f64 / run.consume.as_ref()?.bytes as f64)
+    })?;
+    let algorithm = run.target.congestion_control.as_deref().unwrap_or("unknown");
+    Some(format!("from disk {from_disk}; congestion control {algorithm}"))
 }
 
 fn queue_note(results: &RowResults) -> Option<String> {
@@ -261,7 +279,9 @@ fn notes(results: &RowResults) -> String {
         stats::median(&runs[0].iter().filter_map(read).collect::<Vec<_>>())
     };
     let mut notes = Vec::from_iter(median_note(results));
+    notes.extend(request_note(results));
     notes.extend(end_to_end_note(results));
+    notes.extend(replay_note(results));
     notes.extend(footprint_note(results).filter(|_| results.is_footprint_only));
     notes.extend(queue_note(results));
     notes.extend(overhead_note(results).filter(|_| results.shows_overhead));

@@ -100,6 +100,8 @@ pub struct TargetSummary {
     pub produce_version: i16,
     pub fetch_version: i16,
     pub durability: Durability,
+    /// Of TCP, on the side of the broker.
+    pub congestion_control: Option<String>,
     /// Null if the disk was not limited.
     pub disk_limit: Option<DiskLimitSummary>,
 }

@@ -3,6 +3,7 @@
 pub mod acls;
 pub mod broker;
 pub mod cluster;
+pub mod congestion_control;
 mod control_group;
 pub mod credentials;
 pub mod delay;

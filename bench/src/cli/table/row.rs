@@ -76,7 +76,7 @@ pub struct SidePlan {
     pub target: TargetSpec,
     pub args: CompareArgs,
     pub section: RowSection,
-    /// Set if the row measures the steady state.
+    /// Set if retention deletes segments during the row.
     pub retention: Option<Retention>,
 }
 
@@ -160,7 +160,7 @@ impl RowScenario {
         if self.section.all_cores {
             (args.start.broker_core, args.client_core) = (None, None);
         }
-        let retention = args.headline.then(|| Retention::apply(&mut args.load, args.retention));
+        let retention = args.retention.map(|bytes| Retention::apply(&mut args.load, bytes));
         Ok(SidePlan {
             name: target.name(),
             target: target.clone(),

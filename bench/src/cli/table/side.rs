@@ -66,7 +66,7 @@ pub struct Side {
     leftovers: Vec<PathBuf>,
     /// The cores of this program. A run pins it, and a broker would inherit that.
     cores: CpuSet,
-    /// Of the current row, if it measures the steady state.
+    /// Of the current row, if it is in the headline table.
     pub departures: Departures,
 }
 
@@ -105,7 +105,7 @@ impl Side {
             // Only the topic is needed, and forming many groups takes longer than a run.
             load.groups = load.groups.min(1);
         }
-        self.row_topic_bytes = 0.0;
+        (self.row_topic_bytes, self.departures) = Default::default();
         let deletes_slowly =
             matches!(plan.target, TargetSpec::Millrace(_)) && !plan.section.small_disk;
         self.has_many_files = load.partitions >= Some(LEFTOVER_PARTITIONS_MIN);
@@ -119,21 +119,23 @@ impl Side {
             self.run_load(plan, load.clone())?;
             load.prefill = repeated_prefill(&load);
         }
-        plan.retention.map_or(Ok(()), |retention| self.settle(plan, load, retention))
+        // Such a broker would be replaced before it has settled.
+        let fills_disk = deletes_slowly
+            && plan.retention.is_none()
+            && (load.producers > 0 || load.prefill.is_some());
+        if plan.args.headline && !fills_disk { self.settle(plan, load) } else { Ok(()) }
     }
 
-    /// Repeats the warm-up until the broker has stopped improving and retention has begun.
-    fn settle(
-        &mut self,
-        plan: &SidePlan,
-        mut load: LoadArgs,
-        retention: Retention,
-    ) -> Result<(), CommandError> {
+    /// Repeats the warm-up until the broker has stopped improving, and retention has begun if there is any.
+    fn settle(&mut self, plan: &SidePlan, mut load: LoadArgs) -> Result<(), CommandError> {
         load.duration = (plan.args.load.measured_duration() / 2).max(WARMUP_MIN);
         let mut speeds = Vec::new();
         for _ in 0..steady_state::WARMUP_RUNS_MAX {
             self.departures = Departures::default();
-            let result = self.run_with_retention(plan, load.clone(), retention)?;
+            let result = match plan.retention {
+                Some(retention) => self.run_with_retention(plan, load.clone(), retention)?,
+                None => self.run_load(plan, load.clone())?,
+            };
             terminal::print_line(&scenario_table::format_run(&result));
             speeds.extend(steady_state::speed(&result));
             if steady_state::has_settled(&speeds) && self.departures.runs_without_retention == 0 {

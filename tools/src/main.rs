@@ -144,13 +144,17 @@ fn main() -> ExitCode {
     let args = command_line::translate(TOOLS, args, &mut io::stderr());
     let matches = program().get_matches_from(args);
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    let stdout = &mut io::stdout().lock();
-    let mut out = Output::new(stdout, &matches);
     let only_prints = matches!(cli.command, Command::Inspect { .. } | Command::Completions { .. });
+    // The other commands report their progress.
+    let buffer_bytes = if only_prints { 64 * 1024 } else { 0 };
+    let stdout = &mut io::BufWriter::with_capacity(buffer_bytes, io::stdout().lock());
+    let mut out = Output::new(stdout, &matches);
     if !only_prints {
         out.outlive_reader();
     }
     let result = run(&cli.command, &mut out);
+    let result =
+        result.and_then(|code| if only_prints { out.flush().map(|()| code) } else { Ok(code) });
     if let Err(error) = &result {
         out.record_error(&error.to_string());
     }

@@ -41,7 +41,9 @@ pub fn is_unprintable(c: char) -> bool {
 }
 
 fn replace_unprintable(text: &str, push_escaped: impl Fn(char, &mut String)) -> Cow<'_, str> {
-    if !text.contains(is_unprintable) {
+    // Without an early exit, the compiler checks many bytes at once.
+    let is_plain = text.bytes().fold(true, |is_plain, byte| is_plain & matches!(byte, b' '..=b'~'));
+    if is_plain || !text.contains(is_unprintable) {
         return Cow::Borrowed(text);
     }
     let mut escaped = String::with_capacity(text.len());

@@ -14,6 +14,7 @@ pub mod lending;
 mod non_temporal;
 mod numa;
 mod pool;
+pub mod spliceable;
 
 use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
 use std::fmt;

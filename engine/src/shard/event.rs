@@ -250,8 +250,6 @@ pub struct WrittenRange {
     pub position: u64,
     /// The bytes, in order.
     pub slices: Vec<Bytes>,
-    /// Whether the partition has been read recently.
-    pub has_readers: bool,
 }
 
 /// Work that takes time and runs next to the shard. Each job ends with an [`Event`].

@@ -43,12 +43,16 @@ pub const READ_CACHE_PREFAULT_BLOCKS: usize = 8;
 pub const READ_CACHE_KEEP_MS_MIN: u64 = 10_000;
 /// Records that no reader has asked for take at most this part of the read cache. Reusing their blocks is much cheaper than new memory.
 pub const READ_CACHE_WRITTEN_DIVISOR: usize = 16;
-/// How long appends bypass the read cache for each of their blocks that the kernel has discarded. Filling one again takes about 2 ms.
-pub const READ_CACHE_LOSS_PAUSE_MS: u64 = 100;
 /// How long after a read of older records appends fill the read cache at any cost.
 pub const READ_CACHE_WANTED_MS: u64 = 60_000;
-/// How old a block from an append must be before the appends of a partition without readers replace it.
-pub const READ_CACHE_UNREAD_AGE_MS: u64 = 60_000;
+/// Otherwise they fill one block in this many milliseconds. With its page faults, that takes up to 2 ms.
+pub const READ_CACHE_UNWANTED_BLOCK_MS: u64 = 100;
+/// After a pause, they fill this many at once, because partitions with the same load complete their blocks together.
+pub const READ_CACHE_UNWANTED_BLOCKS_MAX: u64 = 32;
+/// Sockets may refer to this part of the read cache, which the kernel cannot take back meanwhile.
+pub const READ_CACHE_SPLICED_DIVISOR: usize = 16;
+/// So much of the cache does not count for that, because a small container has no room for it. Bytes.
+pub const READ_CACHE_UNSPLICED_BYTES: usize = 1 << 30;
 /// Size of a read operation while the shard writes, in bytes.
 pub const QUEUED_READ_BYTES: usize = 256 * 1024;
 /// Time between the starts of cold reads while the shard writes, in nanoseconds per byte. Sending takes about a quarter of that.

@@ -5,11 +5,13 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use millrace_engine::storage::StorageSettings;
+use millrace_formats::record::batch::BatchHeader;
 use millrace_formats::types::Offset;
 use millrace_io::Env;
 use millrace_io::sim::{Fault, FaultRule, OpKind, Sim};
 use millrace_metadata::topic_config::TopicConfig;
 
+use crate::jobs::reads::search;
 use crate::jobs::test_shard::{
     COMPACTED_SEGMENT_BYTES, Model, TestShard, batch_of_keys, config, settings, split_batches,
 };
@@ -75,6 +77,21 @@ fn second_replay_is_served_from_memory() {
             assert!(read == shard.model.borrow().batches[offset].2);
         }
         assert_eq!(shard.storage.read_cache_bytes(), (cached, loaded));
+    });
+}
+
+#[test]
+fn search_by_time_reads_little_and_nothing_that_is_cached() {
+    run(async |sim, env| {
+        let shard = write_log(env, 1 << 20).await;
+        let time = BatchHeader::parse(&shard.model.borrow().batches[40].2).unwrap().max_timestamp;
+        for bytes in [1..=68 << 10, 0..=0] {
+            let before = sim.disk_bytes_read();
+            assert_eq!(search(&shard, time).await.unwrap().timestamp, time);
+            assert!(bytes.contains(&(sim.disk_bytes_read() - before)));
+            check_replay(&shard).await;
+            check_replay(&shard).await;
+        }
     });
 }
 

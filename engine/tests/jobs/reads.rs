@@ -280,7 +280,7 @@ fn expected_offset(model: &Model, target: TimeTarget) -> Option<OffsetAndTimesta
     })
 }
 
-async fn search(shard: &TestShard, timestamp: i64) -> Option<OffsetAndTimestamp> {
+pub async fn search(shard: &TestShard, timestamp: i64) -> Option<OffsetAndTimestamp> {
     match shard.partition.find_offset(OffsetSpec::AtTime(timestamp), Isolation::Uncommitted) {
         OffsetLookup::Known(found) => Some(found),
         OffsetLookup::Search { on_disk, in_memory, target } => {

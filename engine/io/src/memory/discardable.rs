@@ -14,7 +14,7 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use crossbeam_queue::SegQueue;
 
-use super::{ReadTarget, huge_pages, non_temporal, numa};
+use super::{ReadTarget, huge_pages, non_temporal, numa, spliceable};
 
 /// The smallest page of any kernel. Bytes.
 const PAGE_BYTES: usize = 4096;
@@ -74,6 +74,8 @@ struct Frame {
     /// Set from before a [`Lease`] is created until its `MADV_FREE` is complete.
     is_leased: AtomicBool,
     is_offered: bool,
+    /// Sockets may refer to its pages.
+    is_spliceable: AtomicBool,
     unused: Arc<SegQueue<Place>>,
 }
 
@@ -109,6 +111,28 @@ impl Frame {
         }
     }
 
+    /// Also reads the pages. `MADV_FREE` marks them as unused, so the kernel would take the most popular blocks as early as all others.
+    ///
+    /// # Safety
+    /// The same as for [`Self::offer`].
+    unsafe fn offer_as_used(&self) -> io::Result<()> {
+        // SAFETY: guaranteed by the caller.
+        unsafe { self.offer() }?;
+        for at in (0..self.len).step_by(PAGE_BYTES) {
+            // SAFETY: within the frame, which nothing writes to meanwhile.
+            unsafe { self.address(at).read_volatile() };
+        }
+        Ok(())
+    }
+
+    /// Lets sockets refer to the pages, if they make up a suitable block.
+    fn allow_splicing(&self) {
+        if self.is_offered && self.len == spliceable::BLOCK_BYTES {
+            self.is_spliceable.store(true, Ordering::Relaxed);
+            spliceable::insert(self.address(0).addr());
+        }
+    }
+
     /// Keeps the page with the witness at `at` from being discarded. Returns false if it is too late.
     ///
     /// # Safety
@@ -125,6 +149,14 @@ impl Frame {
 
 impl Drop for Frame {
     fn drop(&mut self) {
+        if *self.is_spliceable.get_mut() {
+            spliceable::remove(self.address(0).addr());
+            // SAFETY: whole pages of this frame, to which no reference is left. Sockets keep the old ones.
+            if unsafe { libc::madvise(self.address(0).cast(), self.len, libc::MADV_DONTNEED) } != 0
+            {
+                return;
+            }
+        }
         self.unused.push(self.place.clone());
     }
 }
@@ -142,7 +174,7 @@ impl Lease {
 impl Drop for Lease {
     fn drop(&mut self) {
         // SAFETY: references to the bytes borrow from the frame's only lease.
-        let offered = unsafe { self.0.offer() };
+        let offered = unsafe { self.0.offer_as_used() };
         // The same call has succeeded in `EmptyBlock::prefault` or `EmptyBlock::fill`.
         drop(offered);
         self.0.is_leased.store(false, Ordering::Release);
@@ -214,8 +246,9 @@ impl DiscardablePool {
             self.blocks += 1;
         }
         Ok(self.unused.pop().map(|place| {
-            let (is_leased, unused) = (AtomicBool::new(false), Arc::clone(&self.unused));
-            EmptyBlock(Frame { place, len, is_leased, is_offered: self.is_offered, unused })
+            let (is_leased, is_spliceable) = Default::default();
+            let (is_offered, unused) = (self.is_offered, Arc::clone(&self.unused));
+            EmptyBlock(Frame { place, len, is_leased, is_offered, is_spliceable, unused })
         }))
     }
 }
@@ -232,7 +265,7 @@ impl EmptyBlock {
         // SAFETY: `&mut self` is the only way to the frame.
         unsafe { self.0.touch() };
         // SAFETY: as above.
-        unsafe { self.0.offer() }
+        unsafe { self.0.offer_as_used() }
     }
 
     /// Copies the content into the block, which may take page faults.
@@ -287,7 +320,8 @@ impl WritableBlock {
         };
         let witnesses: Box<[u16]> = self.bytes().chunks(PAGE_BYTES).map(witness).collect();
         let claimed = vec![false; witnesses.len()].into();
-        DiscardableBlock { frame: Arc::clone(&self.0.0), witnesses, lease: Weak::new(), claimed }
+        let frame = Arc::clone(&self.0.0);
+        DiscardableBlock { frame, witnesses, lease: Weak::new(), claimed, shared_bytes: 0 }
     }
 }
 
@@ -299,6 +333,8 @@ pub struct DiscardableBlock {
     lease: Weak<Lease>,
     /// The pages that have been claimed during `lease`.
     claimed: Box<[bool]>,
+    /// The sum of all ranges that readers have got.
+    shared_bytes: usize,
 }
 
 impl DiscardableBlock {
@@ -327,18 +363,12 @@ impl DiscardableBlock {
                 self.claimed[page] = is_intact.then_some(true)?;
             }
         }
+        // A block that is read only once would not make up for its new pages. The ranges of one reader overlap a little.
+        self.shared_bytes += range.len();
+        if self.shared_bytes > self.frame.len / 2 * 3 {
+            self.frame.allow_splicing();
+        }
         Some(Bytes::from_owner(Claimed { lease, range }))
-    }
-
-    /// Whether the kernel has taken the first page that had content. That does not keep it from doing so afterwards.
-    #[must_use]
-    pub fn seems_discarded(&self) -> bool {
-        let mut pages = self.witnesses.iter().enumerate();
-        pages.find(|(_, witness)| **witness != NO_WITNESS).is_some_and(|(page, witness)| {
-            let witness = self.frame.address(page * PAGE_BYTES + usize::from(*witness));
-            // SAFETY: within the frame, to which only `&mut self` writes.
-            unsafe { witness.read_volatile() == 0 }
-        })
     }
 
     /// Whether a reader still refers to the block.

@@ -24,6 +24,7 @@ use super::executor::Executor;
 use super::operation::{Close, Completion, DETACHED, Operation, SocketOperation, WaitMode};
 use super::options::RingOptions;
 use super::queues::{Backend, Queues};
+use super::splice::Splicer;
 use super::uring::Uring;
 use super::wake::RingWaker;
 use crate::clock::monotonic;
@@ -78,6 +79,7 @@ struct Inner {
     waker: Arc<RingWaker>,
     notify: Event,
     shortages: Shortages,
+    splicer: Splicer,
     /// Polls of all tasks except the reactor, which sleeps when this stops changing.
     polls: Cell<u64>,
     pause: Cell<Option<Pause>>,
@@ -139,6 +141,7 @@ impl Ring {
             waker,
             notify: Event::default(),
             shortages: Shortages::default(),
+            splicer: Splicer::default(),
             polls: Cell::new(0),
             pause: Cell::new(None),
             stopping: Cell::new(false),
@@ -188,6 +191,10 @@ impl Ring {
     #[must_use]
     pub fn notify(&self) -> &Event {
         &self.0.notify
+    }
+
+    pub(super) fn splicer(&self) -> &Splicer {
+        &self.0.splicer
     }
 
     pub(super) fn shortages(&self) -> &Shortages {

@@ -4,7 +4,7 @@
 //! * `operation`: what a backend executes; `uring`, `epoll`: the backends; `queues`: one of them. `buffers`: the
 //!   provided receive buffers; `wake`: waking the shard from other threads.
 //! * `core`: operations in flight and their waiting tasks; `op`: one operation as a future; `descriptor`: closing after the last one.
-//! * `listener`, `stream` (with `receive` and `send`): TCP. `file_system`, `file`, `buffered`, `whole_flush`: disk. `blocking`: system
+//! * `listener`, `stream` (with `receive`, `send` and `splice`): TCP. `file_system`, `file`, `buffered`, `whole_flush`: disk. `blocking`: system
 //!   calls without an operation. `sys`: direct system calls. `file_lock`: locks that outlast all operations.
 //! * `reactor`: submits operations, delivers completions and sleeps. Tasks only queue
 //!   operations; the reactor submits those of one event-loop iteration with a single system call.
@@ -33,6 +33,7 @@ mod queues;
 pub(super) mod reactor;
 mod receive;
 mod send;
+mod splice;
 mod stream;
 pub(super) mod sys;
 mod transfer_lock;

@@ -2,18 +2,23 @@
 
 #![expect(unsafe_code, reason = "the kernel reads the data to send")]
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::io;
+use std::net::TcpStream;
+use std::os::fd::{AsFd, AsRawFd};
+use std::rc::Rc;
 
 use bytes::{Buf, Bytes};
 
 use super::core::Ring;
-use super::descriptor::SharedFd;
+use super::descriptor::Descriptor;
 use super::epoll::send_now;
 use super::op::{Op, Payload};
 use super::operation::{Completion, SocketOperation};
 use super::queues::Backend;
+use super::sys;
 use super::transfer_lock::TransferLock;
+use crate::memory::spliceable::{self, HeldBlocks};
 
 /// Slices in one operation at most (`UIO_MAXIOV` of the kernel).
 const IOVECS_MAX: usize = 1024;
@@ -22,6 +27,8 @@ const IOVECS_MAX: usize = 1024;
 const KEPT_IOVECS_MAX: usize = 8;
 /// Larger sends are operations, so that the reactor runs between the blocks that TLS encrypts. Bytes.
 const DIRECT_SEND_BYTES_MAX: usize = 32 * 1024;
+/// A splice cannot wait for room in the socket, so an operation with this many bytes does.
+const WAITING_SEND_BYTES: usize = 4096;
 
 /// The message header of a gathering send, and the array that it points to.
 struct Header {
@@ -37,17 +44,18 @@ impl Payload for SendPayload {}
 /// The sending direction of a connection.
 pub(super) struct SendHalf {
     ring: Ring,
-    socket: SharedFd,
+    socket: Rc<Descriptor<TcpStream>>,
     lock: TransferLock,
     spare_header: Cell<Option<Box<Header>>>,
     /// The [`Ring::polls`] at the last send without an operation.
     last_direct_send: Cell<Option<u64>>,
+    held: RefCell<HeldBlocks>,
 }
 
 impl SendHalf {
-    pub(super) fn new(ring: Ring, socket: SharedFd) -> Self {
-        let (lock, spare_header, last_direct_send) = Default::default();
-        Self { ring, socket, lock, spare_header, last_direct_send }
+    pub(super) fn new(ring: Ring, socket: Rc<Descriptor<TcpStream>>) -> Self {
+        let (lock, spare_header, last_direct_send, held) = Default::default();
+        Self { ring, socket, lock, spare_header, last_direct_send, held }
     }
 
     /// With epoll, an operation would only postpone the same system call. A second send in one poll still needs one, so that its task yields.
@@ -60,18 +68,30 @@ impl SendHalf {
             .then(|| send_now(self.socket.as_raw_fd(), part))
     }
 
-    fn start(&self, parts: Vec<Bytes>) -> Op<SendPayload> {
-        let (operation, header) = if let [part] = parts.as_slice() {
+    /// Splices the first part as far as possible, and returns how much the socket has taken. After `None`, all has to be copied.
+    #[cold]
+    fn splice(&self, parts: &mut Vec<Bytes>) -> Option<usize> {
+        self.held.borrow_mut().hold(&parts[0]).then_some(())?;
+        let spliced = self.ring.splicer().send(self.socket.as_fd(), &parts[0]).ok()?;
+        advance(parts, spliced.count);
+        if spliced.is_full && parts[0].len() > WAITING_SEND_BYTES {
+            let first = parts[0].split_to(WAITING_SEND_BYTES);
+            parts.insert(0, first);
+        }
+        Some(spliced.count)
+    }
+
+    /// Sends the first `count` parts.
+    fn start(&self, parts: Vec<Bytes>, count: usize) -> Op<SendPayload> {
+        let (operation, header) = if let [part] = &parts[..count] {
             let len = u32::try_from(part.len().min(1 << 30)).expect("below 2^31");
             (SocketOperation::Send { buffer: part.as_ptr(), len }, None)
         } else {
-            let header = self.header_for(&parts);
+            let header = self.header_for(&parts[..count]);
             (SocketOperation::SendMessage { message: &raw const header.message }, Some(header))
         };
         // SAFETY: the header, its array and the data are on the heap, and the operation owns them.
-        unsafe {
-            self.ring.start(SharedFd::clone(&self.socket), operation, SendPayload(parts, header))
-        }
+        unsafe { self.ring.start(self.socket.clone(), operation, SendPayload(parts, header)) }
     }
 
     fn header_for(&self, parts: &[Bytes]) -> Box<Header> {
@@ -93,12 +113,22 @@ impl SendHalf {
     pub(super) async fn send(&self, mut parts: Vec<Bytes>) -> io::Result<Vec<Bytes>> {
         let guard = self.lock.try_lock(true)?;
         let mut left: usize = parts.iter().map(Bytes::len).sum();
-        let mut direct = self.send_directly(&parts);
+        if !self.held.borrow().is_empty() && sys::is_all_acknowledged(&self.socket)? {
+            self.held.take();
+        }
+        let (mut direct, mut may_splice) =
+            (self.send_directly(&parts), left >= spliceable::PART_BYTES_MIN);
         while left > 0 {
+            let spliced = may_splice.then(|| parts.iter().position(|it| spliceable::contains(it)));
+            let copied = spliced.flatten().unwrap_or(parts.len());
             let completion = if let Some(completion) = direct.take() {
                 completion
+            } else if copied == 0 {
+                let count = self.splice(&mut parts);
+                (left, may_splice) = (left - count.unwrap_or(0), count.is_some());
+                continue;
             } else {
-                let (completion, SendPayload(returned, header)) = self.start(parts).await;
+                let (completion, SendPayload(returned, header)) = self.start(parts, copied).await;
                 parts = returned;
                 if header.as_ref().is_some_and(|it| it.iovecs.capacity() <= KEPT_IOVECS_MAX) {
                     self.spare_header.set(header);

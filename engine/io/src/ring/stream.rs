@@ -129,8 +129,7 @@ impl StreamSocket for Stream {
     }
 
     fn is_all_acknowledged(&self) -> io::Result<bool> {
-        let info = sys::tcp_info(self.socket())?;
-        Ok(info.tcpi_unacked == 0 && info.tcpi_notsent_bytes == 0)
+        sys::is_all_acknowledged(self.socket())
     }
 
     fn shutdown(&self, how: Shutdown) -> io::Result<()> {

@@ -7,7 +7,7 @@
 
 use std::fs::File;
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 
 use rustix::event::EventfdFlags;
@@ -32,6 +32,10 @@ pub(crate) fn clock_ns(clock: libc::clockid_t) -> u64 {
 pub(super) fn owned_fd(fd: RawFd) -> OwnedFd {
     // SAFETY: the caller received this descriptor from the kernel and is its only owner.
     unsafe { OwnedFd::from_raw_fd(fd) }
+}
+
+pub(super) fn is_all_acknowledged(socket: &TcpStream) -> io::Result<bool> {
+    tcp_info(socket).map(|info| info.tcpi_unacked == 0 && info.tcpi_notsent_bytes == 0)
 }
 
 /// Creates an eventfd with counter 0.

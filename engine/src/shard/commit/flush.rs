@@ -2,7 +2,7 @@
 
 use millrace_base::limits::{FLUSH_BYTES, URGENT_FLUSH_BYTES};
 use millrace_formats::splitmix;
-use millrace_formats::types::{Nanos, Offset, TopicPartition};
+use millrace_formats::types::{Offset, TopicPartition};
 
 use crate::partition::append::Clock;
 use crate::partition::{AppendError, Partition};
@@ -95,7 +95,7 @@ impl Shard {
         for write in written {
             let gained = partition.write_completed(write.segment, write.end, write.end_offset);
             bytes += gained;
-            effects.extend(offer_to_cache(now.monotonic, partition, write.segment, gained));
+            effects.extend(offer_to_cache(partition, write.segment, gained));
         }
         let is_catching_up = partition.is_catching_up();
         let end = partition.written_offset();
@@ -160,19 +160,14 @@ impl Shard {
 
 /// What the read cache can take after the file of a segment has gained this many bytes. The old records of a follower that is behind
 /// would evict recent ones.
-fn offer_to_cache<W>(
-    now: Nanos,
-    partition: &Partition<W>,
-    segment: Offset,
-    gained: u64,
-) -> Option<Effect> {
+fn offer_to_cache<W>(partition: &Partition<W>, segment: Offset, gained: u64) -> Option<Effect> {
     if partition.is_catching_up() {
         return None;
     }
     let open = partition.open_segments().find(|open| open.base_offset == segment)?;
     let (position, slices) = open.newly_cacheable(gained)?;
-    let (dir, has_readers) = (partition.dir.clone(), partition.has_readers(now));
-    Some(Effect::Cache(Box::new(WrittenRange { dir, segment, position, slices, has_readers })))
+    let dir = partition.dir.clone();
+    Some(Effect::Cache(Box::new(WrittenRange { dir, segment, position, slices })))
 }
 
 /// Writes the end of a log to its segment files. The active file is truncated to its content, unless space is

@@ -25,7 +25,7 @@ use crate::storage::limits::COLD_READ_BYTES_MAX;
 use crate::storage::limits::COLD_READ_STEP_BYTES_MIN;
 use crate::storage::open_files::log_path;
 use crate::storage::open_files::segment_file_path;
-use crate::storage::read::read_cache::SegmentKey;
+use crate::storage::read::read_cache::{Demand, SegmentKey};
 use crate::storage::read::segment_reader::{Preloaded, SegmentReader};
 use crate::storage::scheduler::partition_dirs::DirGuard;
 use crate::storage::scheduler::partition_dirs::PartitionDir;
@@ -125,9 +125,7 @@ async fn read_around_corruption(
     let readable = || corrupt_ranges.readable_range(dir, plan.segment, plan.offset, plan.to);
     match read_batches(storage, dir, plan, readable()?).await {
         Err(error) if error.is_corruption => {
-            // The disk may return something else next time.
-            storage.0.read_cache.evict_segment(dir, plan.segment);
-            storage.0.read_ahead.evict_bytes((dir.incarnation, plan.segment));
+            forget_bytes(storage, dir, plan.segment);
             let suspect = SuspectSegment {
                 base_offset: plan.segment,
                 content_end: plan.to,
@@ -139,6 +137,12 @@ async fn read_around_corruption(
         }
         result => result,
     }
+}
+
+/// Follows an invalid read, because the disk may return something else next time.
+pub(super) fn forget_bytes(storage: &Storage, dir: &PartitionDir, segment: Offset) {
+    storage.0.read_cache.evict_segment(dir, segment);
+    storage.0.read_ahead.evict_bytes((dir.incarnation, segment));
 }
 
 async fn read_batches(
@@ -217,7 +221,7 @@ fn is_too_large(bytes: u64, plan: &DiskRead) -> bool {
 }
 
 /// Gives the reader the beginning of a range as far as it is in memory, unless the reader has more.
-async fn preload(
+pub(super) async fn preload(
     storage: &Storage,
     reader: &mut SegmentReader<EnvFile>,
     segment: SegmentKey,
@@ -252,8 +256,11 @@ fn prepare_next_read(
     let budget = plan.bytes_max.max(last_bytes).min(COLD_READ_BYTES_MAX) + HEADER_BYTES;
     let end = plan.to.min(position + budget.max(COLD_READ_STEP_BYTES_MIN) as u64);
     let missing = read_ahead.first_missing(segment, position);
-    let from = if is_repeated { position } else { cache.skip_begun_block(segment, missing) };
-    let is_loaded = from < end && cache.load((segment, file), &(from..end), plan.to);
+    let (from, demand) = match is_repeated {
+        true => (position, Demand::RepeatedRead),
+        false => (cache.skip_begun_block(segment, missing), Demand::FirstRead),
+    };
+    let is_loaded = from < end && cache.load((segment, file), &(from..end), plan.to, demand);
     if missing < position + budget as u64 {
         read_ahead.prefetch((segment, file), missing..if is_loaded { from } else { end });
     }

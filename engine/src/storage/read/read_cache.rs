@@ -57,6 +57,15 @@ impl Entry {
     }
 }
 
+/// What the cache may spend on new memory for a range.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Demand {
+    /// The range may never be read again, so only processor time that is left over.
+    FirstRead,
+    /// A busy core would otherwise read it from disk forever.
+    RepeatedRead,
+}
+
 /// The read cache of one shard.
 pub struct ReadCache {
     env: Env,
@@ -71,8 +80,8 @@ pub struct ReadCache {
     watches_loan: Cell<bool>,
     /// Blocks that can be filled without page faults.
     prefaulted: RefCell<Vec<EmptyBlock>>,
-    /// Stays set after a failure.
-    is_prefaulting: Cell<bool>,
+    /// For each [`Demand`]. Stays set after a failure.
+    is_prefaulting: [Cell<bool>; 2],
     loaded_bytes: Cell<u64>,
     /// A slice of each block that has just been read, oldest first. It keeps the block from being offered to the kernel.
     held: RefCell<VecDeque<(BlockKey, Bytes)>>,
@@ -108,7 +117,7 @@ impl ReadCache {
             watches_loan: Cell::new(false),
             env,
             prefaulted: RefCell::default(),
-            is_prefaulting: Cell::new(false),
+            is_prefaulting: Default::default(),
             loaded_bytes: Cell::new(0),
             held: RefCell::default(),
             held_max: Cell::new(0),
@@ -184,20 +193,26 @@ impl ReadCache {
         (segment, file): (SegmentKey, &EnvFile),
         range: &Range<u64>,
         content_end: u64,
+        demand: Demand,
     ) -> bool {
         // A block from an append may extend into the tail.
         let is_available = |start: &u64| {
             let is_cached = self.entries.borrow_mut().get(&(segment, *start)).is_some();
             is_cached
                 || (start + self.block_bytes as u64 <= content_end
-                    && self.load_block(segment, file, *start))
+                    && self.load_block((segment, *start), file, demand))
         };
         self.blocks(range).take_while(is_available).count() > 0
     }
 
-    fn load_block(self: &Rc<Self>, segment: SegmentKey, file: &EnvFile, start: u64) -> bool {
+    fn load_block(
+        self: &Rc<Self>,
+        (segment, start): BlockKey,
+        file: &EnvFile,
+        demand: Demand,
+    ) -> bool {
         let empty = self.prefaulted.borrow_mut().pop();
-        self.prefault();
+        self.prefault(demand);
         let Some(empty) = empty else { return false };
         let entry = Rc::new(Entry::empty(Some(self.env.now())));
         let permit = entry.reading.acquire();
@@ -217,10 +232,10 @@ impl ReadCache {
         true
     }
 
-    /// Prepares more blocks on the background thread if few are left. While there are none, readers bypass the cache.
-    fn prefault(self: &Rc<Self>) {
-        if self.is_prefaulting.get() || self.prefaulted.borrow().len() > READ_CACHE_PREFAULT_BLOCKS
-        {
+    /// Prepares more blocks on another thread if few are left. While there are none, readers bypass the cache.
+    fn prefault(self: &Rc<Self>, demand: Demand) {
+        let is_running = &self.is_prefaulting[demand as usize];
+        if is_running.get() || self.prefaulted.borrow().len() > READ_CACHE_PREFAULT_BLOCKS {
             return;
         }
         let mut blocks: Vec<_> =
@@ -228,15 +243,19 @@ impl ReadCache {
         if blocks.is_empty() {
             return;
         }
-        self.is_prefaulting.set(true);
+        is_running.set(true);
         let own = Rc::clone(self);
         self.env.spawn(async move {
             let work = move || (blocks.iter_mut().try_for_each(EmptyBlock::prefault), blocks);
-            match own.env.compute_in_background(work).await {
+            let prefaulted = match demand {
+                Demand::FirstRead => own.env.compute_in_background(work).await,
+                Demand::RepeatedRead => own.env.compute_for_client(work).await,
+            };
+            match prefaulted {
                 Ok((Ok(()), blocks)) => {
                     own.prefaulted.borrow_mut().extend(blocks);
-                    own.is_prefaulting.set(false);
-                    own.prefault();
+                    own.is_prefaulting[demand as usize].set(false);
+                    own.prefault(demand);
                 }
                 Ok((Err(error), _)) | Err(error) => report_lack_of_memory(&error),
             }
@@ -329,7 +348,9 @@ mod tests {
 
     use super::*;
     use crate::shard::event::WrittenRange;
-    use crate::storage::limits::{READ_CACHE_LOSS_PAUSE_MS, READ_CACHE_UNREAD_AGE_MS};
+    use crate::storage::limits::{
+        READ_CACHE_UNWANTED_BLOCK_MS, READ_CACHE_UNWANTED_BLOCKS_MAX, READ_CACHE_WANTED_MS,
+    };
 
     const BLOCK: u64 = 64 * 1024;
     const BLOCKS: u64 = READ_CACHE_PREFAULT_BLOCKS as u64;
@@ -346,7 +367,12 @@ mod tests {
         async fn replay(&self, blocks: Range<u64>) -> u64 {
             let mut cached = 0;
             for start in blocks.map(|index| index * BLOCK) {
-                self.cache.load((SEGMENT, &self.file), &(start..start + 1), FILE_BYTES - 1);
+                self.cache.load(
+                    (SEGMENT, &self.file),
+                    &(start..start + 1),
+                    FILE_BYTES - 1,
+                    Demand::FirstRead,
+                );
                 let parts = self.cache.get(SEGMENT, start..start + BLOCK).await;
                 assert!(parts.iter().flat_map(|part| &part.bytes).all(|byte| *byte == 7));
                 assert!(
@@ -370,20 +396,20 @@ mod tests {
             self.cache = ReadCache::new(env, read_queue, 256 << 20, 1);
         }
 
-        /// Returns the entry of the block if it is cached.
-        async fn append(&self, index: usize, has_readers: bool) -> Option<Rc<Entry>> {
+        /// Returns whether the block is cached.
+        async fn append(&self, index: usize) -> bool {
             let position = (index * self.cache.block_bytes) as u64;
             let (dir, slices) =
                 (Path::new("/d").into(), vec![vec![7; self.cache.block_bytes].into()]);
-            let range = WrittenRange { dir, segment: SEGMENT.1, position, slices, has_readers };
+            let range = WrittenRange { dir, segment: SEGMENT.1, position, slices };
             self.cache.add_written(SEGMENT.0, range);
-            self.pause(READ_CACHE_LOSS_PAUSE_MS / 2).await;
-            self.cache.entries.borrow_mut().get(&(SEGMENT, position))
+            self.pause(READ_CACHE_UNWANTED_BLOCK_MS / 4).await;
+            self.cache.entries.borrow_mut().get(&(SEGMENT, position)).is_some()
         }
 
         /// Lets the cache prepare blocks.
         async fn warm_up(&self) {
-            self.cache.prefault();
+            self.cache.prefault(Demand::FirstRead);
             self.pause(1_000).await;
         }
     }
@@ -453,45 +479,44 @@ mod tests {
     }
 
     #[test]
-    fn block_that_can_still_grow_is_not_cached() {
-        run(async |it| assert_eq!(it.replay(4 * BLOCKS - 2..4 * BLOCKS).await, 1));
-    }
-
-    #[test]
-    fn appends_take_back_discarded_memory_slowly_unless_there_are_readers() {
+    fn only_repeated_reads_fill_the_cache_while_no_processor_time_is_left_over() {
         run(async |mut it| {
             it.enlarge();
-            // Returns whether the block is cached. The kernel discards it at once.
-            let append = async |index: usize| {
-                let entry = it.append(index, true).await;
-                entry.map(|entry| entry.block.borrow_mut().as_mut().unwrap().discard(0)).is_some()
-            };
-            for index in 0..6 {
-                assert_eq!(append(index).await, index % 3 == 0);
-            }
-            it.cache.get(SEGMENT, 0..1).await;
-            for index in 6..9 {
-                assert!(append(index).await);
+            it.cache.is_prefaulting[Demand::FirstRead as usize].set(true);
+            let load = |demand| it.cache.load((SEGMENT, &it.file), &(0..1), FILE_BYTES, demand);
+            for demand in [Demand::FirstRead, Demand::RepeatedRead] {
+                assert!(!load(demand));
+                it.pause(1_000).await;
+                assert_eq!(load(demand), demand == Demand::RepeatedRead);
             }
         });
     }
 
     #[test]
-    fn partition_without_readers_replaces_only_old_blocks_until_older_records_are_read() {
+    fn block_that_can_still_grow_is_not_cached() {
+        run(async |it| assert_eq!(it.replay(4 * BLOCKS - 2..4 * BLOCKS).await, 1));
+    }
+
+    #[test]
+    fn fast_appends_are_cached_only_while_older_records_are_read() {
         run(async |mut it| {
             it.enlarge();
-            for index in 0..20 {
-                if index == 10 {
-                    it.pause(READ_CACHE_UNREAD_AGE_MS).await;
+            let mut next = 0..;
+            let mut cached_of = async |blocks: u64| {
+                let mut cached = 0;
+                for index in next.by_ref().take(blocks as usize) {
+                    cached += u64::from(it.append(index).await);
                 }
-                assert_eq!(it.append(index, false).await.is_some(), index % 10 < 8);
-            }
-            assert!(it.append(20, true).await.is_some());
-            // As retention does.
-            it.cache.entries.borrow_mut().remove_range(..);
-            assert!(it.append(21, false).await.is_none());
+                cached
+            };
+            let burst = READ_CACHE_UNWANTED_BLOCKS_MAX;
+            assert_eq!(cached_of(burst).await, burst);
+            cached_of(burst).await;
+            assert!((4..=6).contains(&cached_of(20).await), "a quarter");
             it.cache.get(SEGMENT, 0..1).await;
-            assert!(it.append(22, false).await.is_some());
+            assert_eq!(cached_of(2 * burst).await, 2 * burst);
+            it.pause(READ_CACHE_WANTED_MS).await;
+            assert!(cached_of(2 * burst).await < 2 * burst);
         });
     }
 

@@ -19,6 +19,7 @@ use crate::storage::corruption_error;
 use crate::storage::integrity::verify_segment::SuspectSegment;
 use crate::storage::limits::COLD_READ_STEP_BYTES_MIN;
 use crate::storage::open_files::log_path;
+use crate::storage::read::cold_read::{forget_bytes, preload};
 use crate::storage::read::segment_reader::SegmentReader;
 use crate::storage::scheduler::partition_dirs::DirGuard;
 use crate::storage::scheduler::partition_dirs::PartitionDir;
@@ -39,7 +40,12 @@ pub(crate) async fn search(
         match Box::pin(search_segment(storage, dir, segment)).await {
             Ok(None) => {}
             Err(_) if dir.is_removed() => return Ok(None),
-            found => return found,
+            found => {
+                if found.as_ref().is_err_and(|error| error.is_corruption) {
+                    forget_bytes(storage, dir, segment.segment);
+                }
+                return found;
+            }
         }
     }
     drop(permit);
@@ -73,9 +79,13 @@ async fn search_segment(
             index.map(|index| target.start_in(index.offsets(), index.times()))
         }
     };
-    let mut reader =
-        SegmentReader::new(file, path.clone(), search.to, COLD_READ_STEP_BYTES_MIN * 4);
     let mut at = start.map_or(0, |start| start.position);
+    // The next entry of the index is mostly within this range.
+    let likely = at..at + COLD_READ_STEP_BYTES_MIN as u64;
+    let mut reader =
+        SegmentReader::new(file, path.clone(), search.to, COLD_READ_STEP_BYTES_MIN * 4)
+            .wanting_up_to(likely.end);
+    preload(storage, &mut reader, (dir.incarnation, search.segment), likely).await;
     if let Some(entry) = start.and_then(|start| start.entry)
         && !reader.confirms(at, entry).await?
     {

@@ -3,6 +3,7 @@
 mod files;
 mod shards;
 mod sockets;
+mod splicing;
 
 use std::cell::Cell;
 use std::path::PathBuf;

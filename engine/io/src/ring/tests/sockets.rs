@@ -46,7 +46,7 @@ async fn echo_server(env: &Env) -> SocketAddr {
 }
 
 /// Returns the client's and the server's end of a connection.
-async fn connected_pair(env: &Env) -> (Stream, Stream) {
+pub(super) async fn connected_pair(env: &Env) -> (Stream, Stream) {
     let any = "127.0.0.1:0".parse().unwrap();
     let listener = Listener::bind(env.ring(), any, 16).await.unwrap();
     let client = Stream::connect(env.ring(), listener.local_addr().unwrap()).await.unwrap();

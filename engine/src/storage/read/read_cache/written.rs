@@ -5,12 +5,12 @@ use std::rc::{Rc, Weak};
 
 use bytes::Bytes;
 use millrace_formats::types::Nanos;
-use millrace_io::memory::discardable::{DiscardableBlock, EmptyBlock};
+use millrace_io::memory::discardable::EmptyBlock;
 
 use super::{BlockKey, Entry, ReadCache, report_lack_of_memory};
 use crate::shard::event::WrittenRange;
 use crate::storage::limits::{
-    READ_CACHE_LOSS_PAUSE_MS, READ_CACHE_UNREAD_AGE_MS, READ_CACHE_WANTED_MS,
+    READ_CACHE_UNWANTED_BLOCK_MS, READ_CACHE_UNWANTED_BLOCKS_MAX, READ_CACHE_WANTED_MS,
 };
 
 /// The blocks that came from appends.
@@ -18,34 +18,36 @@ pub(super) struct WrittenBlocks {
     /// Oldest first.
     cached: VecDeque<(BlockKey, Weak<Entry>)>,
     cached_max: usize,
-    /// When the last `cached_max` were copied, also those that retention has evicted.
-    copied_at: VecDeque<Nanos>,
     /// How many more may wait for the background thread. Their records stay in memory until then.
     free_slots: usize,
-    /// Until then, appends are not cached unless readers want them.
-    paused_until: Nanos,
+    /// Each block that no reader wants moves this time on.
+    paid_until: Nanos,
     wanted_until: Nanos,
 }
 
 impl WrittenBlocks {
     pub fn new(cached_max: usize, waiting_max: usize) -> Self {
         let free_slots = if cached_max == 0 { 0 } else { waiting_max };
-        let (cached, copied_at, paused_until, wanted_until) = Default::default();
-        Self { cached, cached_max, copied_at, free_slots, paused_until, wanted_until }
+        let (cached, paid_until, wanted_until) = Default::default();
+        Self { cached, cached_max, free_slots, paid_until, wanted_until }
     }
 
     pub fn note_reader(&mut self, now: Nanos) {
-        (self.paused_until, self.wanted_until) = (now, now.plus_ms(READ_CACHE_WANTED_MS));
+        self.wanted_until = now.plus_ms(READ_CACHE_WANTED_MS);
     }
 
-    /// Fast producers without readers would pay for copies that last seconds, and evict the records of partitions that have readers.
-    fn takes_unread(&self, now: Nanos) -> bool {
-        self.copied_at.len() < self.cached_max
-            || now < self.wanted_until
-            || self
-                .copied_at
-                .front()
-                .is_none_or(|oldest| now.ms_since(*oldest) >= READ_CACHE_UNREAD_AGE_MS)
+    /// Fast producers would otherwise pay for copies and page faults although all consumers keep up, or there are none.
+    fn admit(&mut self, now: Nanos) -> bool {
+        if self.free_slots == 0 || now < self.wanted_until {
+            return self.free_slots > 0;
+        }
+        let paid_until = self.paid_until.max(now).plus_ms(READ_CACHE_UNWANTED_BLOCK_MS);
+        let is_admitted = paid_until.ms_since(now)
+            <= READ_CACHE_UNWANTED_BLOCKS_MAX * READ_CACHE_UNWANTED_BLOCK_MS;
+        if is_admitted {
+            self.paid_until = paid_until;
+        }
+        is_admitted
     }
 }
 
@@ -67,40 +69,18 @@ fn split_off(slices: &mut VecDeque<Bytes>, mut len: usize) -> Option<Vec<Bytes>>
 impl ReadCache {
     /// Caches the whole blocks of a range, as far as the background thread keeps up.
     pub fn add_written(self: &Rc<Self>, incarnation: u64, range: WrittenRange) {
-        let WrittenRange { segment, position, slices, has_readers, .. } = range;
-        if self.is_paused() {
-            return;
-        }
+        let WrittenRange { segment, position, slices, .. } = range;
         let mut slices = VecDeque::from(slices);
         let mut start = position.next_multiple_of(self.block_bytes as u64);
         drop(split_off(&mut slices, (start - position) as usize));
-        while self.written.borrow().free_slots > 0
-            && (has_readers || self.written.borrow().takes_unread(self.env.now()))
-            && let Some(content) = split_off(&mut slices, self.block_bytes)
+        let is_admitted = || self.written.borrow_mut().admit(self.env.now());
+        while let Some(content) = split_off(&mut slices, self.block_bytes)
+            && is_admitted()
             && let Some(empty) = self.block_for_written()
         {
             self.copy_in_background(((incarnation, segment), start), content, empty);
             start += self.block_bytes as u64;
         }
-    }
-
-    /// Memory that the kernel has taken back costs page faults to fill again. Without readers, each such block therefore causes a pause.
-    fn is_paused(&self) -> bool {
-        let (mut written, now) = (self.written.borrow_mut(), self.env.now());
-        let is_lost = |entry: Rc<Entry>| {
-            entry.block.borrow().as_ref().is_some_and(DiscardableBlock::seems_discarded)
-        };
-        while now >= written.wanted_until
-            && let Some((key, entry)) =
-                written.cached.pop_front_if(|(_, entry)| entry.upgrade().is_none_or(is_lost))
-        {
-            if entry.strong_count() > 0 {
-                self.entries.borrow_mut().remove(&key);
-                written.paused_until =
-                    written.paused_until.max(now).plus_ms(READ_CACHE_LOSS_PAUSE_MS);
-            }
-        }
-        now < written.paused_until
     }
 
     /// Reuses the oldest block from an append if there are too many. One that readers have just used stays, as if they had loaded it.
@@ -121,10 +101,6 @@ impl ReadCache {
         entry.verified.add(key.1..key.1 + self.block_bytes as u64);
         let mut written = self.written.borrow_mut();
         written.free_slots -= 1;
-        if written.copied_at.len() == written.cached_max {
-            written.copied_at.pop_front();
-        }
-        written.copied_at.push_back(self.env.now());
         written.cached.push_back((key, Rc::downgrade(&entry)));
         self.entries.borrow_mut().insert(key, Rc::clone(&entry), 1);
         let own = Rc::clone(self);

@@ -447,7 +447,7 @@ impl StartArgs {
         let set = broker.pids().into_iter().try_for_each(|pid| congestion_control::set(pid, name));
         set.map_err(|error| {
             StartError::Usage(format!(
-                "cannot use the congestion control {name}, which the kernel must have and allow (net.ipv4.tcp_allowed_congestion_control): {error}"
+                "cannot use the congestion control {name}: {error} (the kernel must have it, list it in net.ipv4.tcp_allowed_congestion_control, and allow pidfd_getfd)"
             ))
         })
     }

@@ -34,7 +34,11 @@ pub fn read(pid: u32) -> Option<String> {
 
 /// Applies to the connections that a process accepts from now on.
 pub fn set(pid: u32, name: &str) -> io::Result<()> {
-    Ok(listeners(pid)?.iter().try_for_each(|socket| set_tcp_congestion(socket, name))?)
+    let listeners = listeners(pid)?;
+    if listeners.is_empty() {
+        return Err(io::Error::other("the broker has no listener"));
+    }
+    Ok(listeners.iter().try_for_each(|socket| set_tcp_congestion(socket, name))?)
 }
 
 #[cfg(test)]

@@ -275,7 +275,9 @@ impl Storage {
         self.0.read_cache.allowance.replace(lenders.read_cache.allowance(cache_bytes, shards));
         let all_bytes = cache_bytes.saturating_mul(shards.into());
         let large_part = all_bytes.saturating_sub(READ_CACHE_UNSPLICED_BYTES);
-        spliceable::set_held_bytes_max(large_part / READ_CACHE_SPLICED_DIVISOR);
+        // The size of the cache may be set above the limit of a container. This is a quarter of `millrace.memory.bytes`.
+        let room = 4 * bytes * usize::from(shards);
+        spliceable::set_held_bytes_max(room.min(large_part / READ_CACHE_SPLICED_DIVISOR));
         if shards > 1 {
             self.0.read_cache.hold_blocks_in_use(bytes);
         }

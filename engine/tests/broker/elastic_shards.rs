@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -15,8 +16,8 @@ use millrace_metadata::broker_config::FixedBrokerConfig;
 use millrace_metadata::topic_config::TopicConfig;
 
 use crate::broker::harness::{
-    SimClient, append, create_topic, delete_records, partition, read_all, read_part, run_broker,
-    settings, sleep, stop,
+    LOG_DIR, SimClient, append, create_topic, delete_records, partition, read_all, read_part,
+    run_broker, settings, sleep, stop,
 };
 
 const BATCH_NS: u64 = 5_000_000;
@@ -261,4 +262,35 @@ fn slow_third_shard_does_not_extend_the_pause_of_a_move() {
         let longest = stats(&client).await.iter().map(|it| it.pause_ns_max).max().unwrap();
         assert!(longest < 700_000_000, "{longest}");
     });
+}
+
+#[test]
+fn segment_whose_wrong_index_cannot_be_replaced_stays_readable_across_moves() {
+    let sim = Rc::new(Sim::new(9));
+    let topic = TopicConfig { segment_bytes: 400_000, ..TopicConfig::default() };
+    let broker_config = Arc::new(FixedBrokerConfig::new(topic));
+    let active_shards = ActiveShards::Shuffled { count: 2, interval_ms: 300 };
+    let shuffled = EngineSettings { broker_config, active_shards, ..settings(2) };
+    let machine = Rc::clone(&sim);
+    run_broker(&sim, shuffled, |client| async move {
+        create_topic(&client, "t0").await;
+        for _ in 0..9 {
+            append(&client, "t0", 60_000).await.unwrap();
+        }
+        sleep(&client, 120_000).await;
+        let path = Path::new(LOG_DIR).join(format!("t0-0/{:020}.index", 0));
+        let mut index = client.env().read_file(&path, 1 << 20).await.unwrap();
+        // The position of the second entry.
+        index[15] ^= 1;
+        client.env().write_file_atomically(&path, index.into()).await.unwrap();
+        let is_full = || FaultRule::Next(OpKind::Write, "rebuilt".to_owned(), Fault::NoSpace);
+        (0..200).for_each(|_| machine.add_fault(is_full()));
+        for _ in 0..50 {
+            sleep(&client, 200).await;
+            for offset in (0..6).rev() {
+                assert!(read_part(&client, "t0", offset).await.unwrap().bytes > 60_000);
+            }
+        }
+    });
+    assert!(sim.triggered_faults().len() > 1, "each new shard rebuilds the index");
 }

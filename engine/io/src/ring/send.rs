@@ -6,7 +6,7 @@ use std::cell::{Cell, RefCell};
 use std::io;
 use std::net::TcpStream;
 use std::os::fd::{AsFd, AsRawFd};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 
 use bytes::{Buf, Bytes};
 
@@ -16,9 +16,12 @@ use super::epoll::send_now;
 use super::op::{Op, Payload};
 use super::operation::{Completion, SocketOperation};
 use super::queues::Backend;
+use super::reactor::spawn;
 use super::sys;
 use super::transfer_lock::TransferLock;
+use crate::clock::monotonic;
 use crate::memory::spliceable::{self, HeldBlocks};
+use crate::timers::Sleep;
 
 /// Slices in one operation at most (`UIO_MAXIOV` of the kernel).
 const IOVECS_MAX: usize = 1024;
@@ -29,6 +32,8 @@ const KEPT_IOVECS_MAX: usize = 8;
 const DIRECT_SEND_BYTES_MAX: usize = 32 * 1024;
 /// A splice cannot wait for room in the socket, so an operation with this many bytes does.
 const WAITING_SEND_BYTES: usize = 4096;
+/// How often a connection that sends nothing more checks whether its blocks have arrived.
+const HELD_CHECK_MS: u64 = 1_000;
 
 /// The message header of a gathering send, and the array that it points to.
 struct Header {
@@ -49,7 +54,7 @@ pub(super) struct SendHalf {
     spare_header: Cell<Option<Box<Header>>>,
     /// The [`Ring::polls`] at the last send without an operation.
     last_direct_send: Cell<Option<u64>>,
-    held: RefCell<HeldBlocks>,
+    held: Rc<RefCell<HeldBlocks>>,
 }
 
 impl SendHalf {
@@ -68,17 +73,27 @@ impl SendHalf {
             .then(|| send_now(self.socket.as_raw_fd(), part))
     }
 
-    /// Splices the first part as far as possible, and returns how much the socket has taken. After `None`, all has to be copied.
+    /// Splices the first part as far as possible. Returns how much the socket has taken, and whether to splice again.
     #[cold]
-    fn splice(&self, parts: &mut Vec<Bytes>) -> Option<usize> {
-        self.held.borrow_mut().hold(&parts[0]).then_some(())?;
-        let spliced = self.ring.splicer().send(self.socket.as_fd(), &parts[0]).ok()?;
+    fn splice(&self, parts: &mut Vec<Bytes>) -> (usize, bool) {
+        if self.ring.splicer().is_denied() || !self.held.borrow_mut().hold(&parts[0]) {
+            return (0, false);
+        }
+        // The task has the only weak reference.
+        if Rc::weak_count(&self.held) == 0 {
+            let (held, socket) = (Rc::downgrade(&self.held), Rc::downgrade(&self.socket));
+            spawn(&self.ring, Box::pin(release_when_idle(self.ring.clone(), held, socket)));
+        }
+        let Ok(spliced) = self.ring.splicer().send(self.socket.as_fd(), &parts[0]) else {
+            return (0, false);
+        };
         advance(parts, spliced.count);
         if spliced.is_full && parts[0].len() > WAITING_SEND_BYTES {
             let first = parts[0].split_to(WAITING_SEND_BYTES);
             parts.insert(0, first);
         }
-        Some(spliced.count)
+        // A small send buffer would need a new pipe for each step.
+        (spliced.count, spliced.count >= spliceable::PART_BYTES_MIN)
     }
 
     /// Sends the first `count` parts.
@@ -124,8 +139,8 @@ impl SendHalf {
             let completion = if let Some(completion) = direct.take() {
                 completion
             } else if copied == 0 {
-                let count = self.splice(&mut parts);
-                (left, may_splice) = (left - count.unwrap_or(0), count.is_some());
+                let (count, is_worthwhile) = self.splice(&mut parts);
+                (left, may_splice) = (left - count, is_worthwhile);
                 continue;
             } else {
                 let (completion, SendPayload(returned, header)) = self.start(parts, copied).await;
@@ -144,6 +159,20 @@ impl SendHalf {
         guard.finish();
         parts.clear();
         Ok(parts)
+    }
+}
+
+async fn release_when_idle(
+    ring: Ring,
+    held: Weak<RefCell<HeldBlocks>>,
+    socket: Weak<Descriptor<TcpStream>>,
+) {
+    loop {
+        Sleep::new(ring.clone(), monotonic().plus_ms(HELD_CHECK_MS)).await;
+        let Some((held, socket)) = held.upgrade().zip(socket.upgrade()) else { return };
+        if sys::is_all_acknowledged(&socket).unwrap_or(true) {
+            return drop(held.take());
+        }
     }
 }
 

@@ -36,9 +36,17 @@ pub(super) struct Spliced {
 
 /// Keeps an empty pipe for all connections of a shard.
 #[derive(Default)]
-pub(super) struct Splicer(Cell<Option<Pipe>>);
+pub(super) struct Splicer {
+    pipe: Cell<Option<Pipe>>,
+    is_denied: Cell<bool>,
+}
 
 impl Splicer {
+    /// Whether a sandbox or the limits of pipes rule splicing out.
+    pub fn is_denied(&self) -> bool {
+        self.is_denied.get()
+    }
+
     /// Sends the beginning of a part without waiting, or nothing if it is not [spliceable](spliceable::contains).
     ///
     /// # Errors
@@ -47,7 +55,16 @@ impl Splicer {
         if !spliceable::contains(part) {
             return Ok(Spliced::default());
         }
-        let pipe = self.0.take().map_or_else(Pipe::new, Ok)?;
+        self.try_send(socket, part).inspect_err(|error| {
+            if matches!(Errno::from_io_error(error), Some(Errno::PERM | Errno::NOSYS)) {
+                tracing::info!(%error, "cannot splice: this shard copies cached records into sockets");
+                self.is_denied.set(true);
+            }
+        })
+    }
+
+    fn try_send(&self, socket: BorrowedFd<'_>, part: &[u8]) -> io::Result<Spliced> {
+        let pipe = self.pipe.take().map_or_else(Pipe::new, Ok)?;
         let (pages, flags) = ([IoSliceRaw::from_slice(part)], SpliceFlags::NONBLOCK);
         // SAFETY: the end for writing only reads the pages, and those of a spliceable block never change.
         let piped = unsafe { rustix::pipe::vmsplice(&pipe.writer, &pages, flags) }?;
@@ -57,7 +74,7 @@ impl Splicer {
         ioctl_fionbio(socket, false).expect("the same call has just succeeded");
         let count = if sent == Err(Errno::AGAIN) { 0 } else { sent? };
         // Closing the pipe is the cheapest way to empty it.
-        self.0.set((count == piped).then_some(pipe));
+        self.pipe.set((count == piped).then_some(pipe));
         Ok(Spliced { count, is_full: count < piped })
     }
 }

@@ -24,6 +24,8 @@ struct SegmentCorruption {
     ranges: Vec<CorruptRange>,
     /// When the whole segment was read last.
     verified_at: Option<Nanos>,
+    /// The index was rebuilt, but is only in the cache, because its files could not be replaced.
+    has_stale_index: bool,
     /// The directory of the partition, if the segment has corrupt ranges or no file.
     damaged_in: Option<Arc<Path>>,
 }
@@ -156,6 +158,15 @@ impl CorruptRanges {
     pub fn mark_verified(&self, dir: &PartitionDir, segment: Offset, now: Nanos) {
         self.segments.borrow_mut().entry((dir.incarnation, segment)).or_default().verified_at =
             Some(now);
+    }
+
+    pub fn has_stale_index(&self, dir: &PartitionDir, segment: Offset) -> bool {
+        self.segments.borrow().get(&(dir.incarnation, segment)).is_some_and(|it| it.has_stale_index)
+    }
+
+    pub fn set_stale_index(&self, dir: &PartitionDir, segment: Offset, is_stale: bool) {
+        self.segments.borrow_mut().entry((dir.incarnation, segment)).or_default().has_stale_index =
+            is_stale;
     }
 
     pub fn clear_segment(&self, dir: &PartitionDir, segment: Offset) {

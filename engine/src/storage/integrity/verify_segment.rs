@@ -121,15 +121,16 @@ impl Storage {
             (segment_file_path(dir, base, FileKind::TimeIndex), Bytes::copy_from_slice(times)),
         ];
         self.0.index_cache.insert_rebuilt(dir, base, index);
+        self.0.corrupt_ranges.set_stale_index(dir, base, true);
         tracing::warn!(file = %path.display(),
             "the index of a segment does not match its log: rebuilding it");
         for (path, content) in files {
-            // The index is cached already. If it is not on disk, it will be rebuilt after the next start.
             if let Err(error) = self.write_rebuilt_index(&path, content).await {
                 tracing::warn!(%error, "cannot write a rebuilt index");
                 return;
             }
         }
+        self.0.corrupt_ranges.set_stale_index(dir, base, false);
     }
 
     /// The job that seals the segment may be writing the same index. It would fail if its temporary file were taken away.

@@ -179,6 +179,7 @@ async fn read_batches(
         .wanting_up_to(wanted.end)
         .trusting_from(cursor);
     let segment = (dir.incarnation, plan.segment);
+    storage.0.read_cache.note_reader();
     preload(storage, &mut reader, segment, wanted).await;
     let Some(range) = find_batches(&mut reader, start, &plan, budget as u64).await? else {
         return Ok(DiskRecords { next_offset: plan.limit, ..DiskRecords::default() });

@@ -96,6 +96,9 @@ impl Storage {
             return Ok(index);
         }
         let loaded = match self.read_index_files(dir, base).await? {
+            _ if self.0.corrupt_ranges.has_stale_index(dir, base) => {
+                Err("the rebuilt index has not been written".to_owned())
+            }
             Some((offsets, times)) => SealedIndex::load(base, &offsets, &times, bytes, Offset::MAX)
                 .map_err(|error| error.to_string()),
             None => Err("an index file is missing".to_owned()),

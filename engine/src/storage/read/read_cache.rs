@@ -159,9 +159,13 @@ impl ReadCache {
         (range.start - range.start % self.block_bytes as u64..range.end).step_by(self.block_bytes)
     }
 
+    /// A consumer reads older records, so appends are worth caching.
+    pub fn note_reader(&self) {
+        self.written.borrow_mut().note_reader(self.env.now());
+    }
+
     /// Returns a range from its start on, as far as it is cached. Waits for blocks that are being read.
     pub async fn get(self: &Rc<Self>, segment: SegmentKey, range: Range<u64>) -> Vec<Preloaded> {
-        self.written.borrow_mut().note_reader(self.env.now());
         let mut parts = Vec::new();
         for start in self.blocks(&range) {
             let Some(entry) = self.entries.borrow_mut().get(&(segment, start)) else { break };
@@ -513,7 +517,7 @@ mod tests {
             assert_eq!(cached_of(burst).await, burst);
             cached_of(burst).await;
             assert!((4..=6).contains(&cached_of(20).await), "a quarter");
-            it.cache.get(SEGMENT, 0..1).await;
+            it.cache.note_reader();
             assert_eq!(cached_of(2 * burst).await, 2 * burst);
             it.pause(READ_CACHE_WANTED_MS).await;
             assert!(cached_of(2 * burst).await < 2 * burst);

@@ -46,7 +46,7 @@ async fn read_slowly(env: &Env, stream: &Stream) -> Vec<u8> {
 fn slow_reader_gets_spliced_and_copied_parts_in_order() {
     on_shard(small_ring(), async |env| {
         let (client, server) = connected_pair(&env).await;
-        let small = SocketOptions { send_buffer_bytes: Some(100_000), ..SocketOptions::default() };
+        let small = SocketOptions { send_buffer_bytes: Some(200_000), ..SocketOptions::default() };
         server.configure(small).unwrap();
         let mut pool = DiscardablePool::new(BLOCK_BYTES, 2, true);
         let [(_a, first), (_b, second)] = [0, 1].map(|seed| popular_block(&mut pool, seed));
@@ -78,22 +78,20 @@ fn block_that_is_evicted_and_reused_does_not_change_what_a_socket_holds() {
 }
 
 #[test]
-fn connection_releases_its_blocks_with_the_next_send_after_they_have_arrived() {
+fn idle_connection_releases_its_blocks_after_they_have_arrived() {
     on_shard(small_ring(), async |env| {
         let (client, server) = connected_pair(&env).await;
         let mut pool = DiscardablePool::new(BLOCK_BYTES, 1, true);
         let part = popular_block(&mut pool, 0).1;
         let send = async {
             server.send(vec![part]).await.unwrap();
-            while !server.is_all_acknowledged().unwrap() {
-                pause(&env, 1).await;
+            while pool.take().unwrap().is_none() {
+                pause(&env, 10).await;
             }
-            assert!(pool.take().unwrap().is_none());
-            server.send(vec![Bytes::from_static(b"next")]).await.unwrap();
-            assert!(pool.take().unwrap().is_some());
+            assert!(server.is_all_acknowledged().unwrap());
             server.shutdown(Shutdown::Write).unwrap();
         };
-        assert_eq!(future::zip(send, read_slowly(&env, &client)).await.1.len(), BLOCK_BYTES + 4);
+        assert!(future::zip(send, read_slowly(&env, &client)).await.1 == content(0));
     });
 }
 

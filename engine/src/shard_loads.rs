@@ -31,6 +31,7 @@ struct BrokerLoad {
     active_shards: AtomicUsize,
     /// The first so many shards may take the connections of others.
     usable_shards: AtomicU16,
+    is_followed: AtomicBool,
     is_moving: AtomicBool,
     inventories: AtomicUsize,
 }
@@ -111,6 +112,15 @@ impl ShardLoads {
             && now.ms_since(Nanos(self.of(shard).unsaturated.load(Relaxed))) >= OVERLOADED_MS;
         let usable = if is_overloaded { self.broker.usable_shards.load(Relaxed) } else { 0 };
         (0..usable).filter(move |other| self.get(*other, now) < BUSY)
+    }
+
+    /// From now on, the balancer wants to hear of loads.
+    pub(crate) fn follow(&self) {
+        self.broker.is_followed.store(true, Relaxed);
+    }
+
+    pub(crate) fn is_followed(&self) -> bool {
+        self.broker.is_followed.load(Relaxed)
     }
 
     pub(crate) fn set_usable_shards(&self, count: ShardId) {

@@ -86,6 +86,7 @@ impl Balancer {
     async fn follow_load(&mut self, cores: usize) {
         let (client, log_dirs) = (self.client.clone(), self.log_dirs.clone());
         let mut policies = Vec::from_iter(log_dirs.iter().map(|shards| Policy::new(shards.len())));
+        client.signals().loads.follow();
         while !client.is_stopping() {
             let mut is_settled = true;
             for (shards, policy) in log_dirs.iter().zip(&mut policies) {

@@ -158,7 +158,7 @@ impl Driver {
             (self.client.shard(), own.max(helper) as f64 / (now.0 - since.0) as f64);
         self.client.signals().loads.set(shard, since..now, load);
         let is_first = self.client.log_dirs().first_shard_beside(shard) == shard;
-        let may_move = usize::from(self.client.shards()) > self.client.log_dir_count();
+        let may_move = self.client.signals().loads.is_followed();
         if may_move && self.shard.has_partitions() && is_worth_a_look(load, is_first) {
             drop(self.client.call(CONTROLLER_SHARD, ReportLoad));
         }

@@ -127,8 +127,12 @@ impl ShardLoads {
         self.broker.usable_shards.store(count, Relaxed);
     }
 
-    /// A shard has got its first partition, or lost its last one.
+    /// Only the shard itself says whether it has partitions.
+    #[inline]
     pub(crate) fn set_active(&self, shard: ShardId, is_active: bool) {
+        if self.is_active(shard) == is_active {
+            return;
+        }
         self.of(shard).is_active.store(is_active, Relaxed);
         match is_active {
             true => self.broker.active_shards.fetch_add(1, Relaxed),

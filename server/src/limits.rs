@@ -95,6 +95,13 @@ pub const SILENT_RESERVE_CONNECTION_MS: u64 = 1_000;
 /// the rest.
 pub const CACHE_MEMORY_DIVISOR: u64 = 16;
 
+/// Sockets may refer to this part of the read cache, which the kernel cannot take back meanwhile.
+pub const SPLICED_CACHE_DIVISOR: u64 = 16;
+/// So much of the cache does not count for that, because a small container has no room for it. Bytes.
+pub const UNSPLICED_CACHE_BYTES: u64 = 1 << 30;
+/// They refer to at most this part of `millrace.memory.bytes`, because the cache may be set above the limit of a container.
+pub const SPLICED_MEMORY_DIVISOR: u64 = 4;
+
 /// Maximum part of the free response memory that a single fetch reserves. It leaves memory for others, and limits how much a client
 /// occupies that does not read its responses.
 pub const FETCH_MEMORY_DIVISOR: usize = 6;

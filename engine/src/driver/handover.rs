@@ -34,7 +34,6 @@ pub(super) struct Handover {
     load_waiter: Option<ReplyTo<AwaitLoad>>,
     /// The time of the last sample of the load, and the busy times by then.
     sample: (Nanos, [Nanos; 2]),
-    is_active: bool,
 }
 
 impl Driver {
@@ -123,10 +122,7 @@ impl Driver {
     #[inline]
     pub(super) fn continue_handover(&mut self, now: Clock) -> bool {
         let loads = &self.client.signals().loads;
-        if self.handover.is_active != self.shard.has_partitions() {
-            self.handover.is_active = self.shard.has_partitions();
-            loads.set_active(self.client.shard(), self.handover.is_active);
-        }
+        loads.set_active(self.client.shard(), self.shard.has_partitions());
         self.shard.set_active_shards(loads.active_shards());
         if now.monotonic.ms_since(self.handover.sample.0) >= LOAD_SAMPLE_MS {
             self.sample_load(now.monotonic);

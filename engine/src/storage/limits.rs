@@ -49,10 +49,6 @@ pub const READ_CACHE_WANTED_MS: u64 = 60_000;
 pub const READ_CACHE_UNWANTED_BLOCK_MS: u64 = 100;
 /// After a pause, they fill this many at once, because partitions with the same load complete their blocks together.
 pub const READ_CACHE_UNWANTED_BLOCKS_MAX: u64 = 32;
-/// Sockets may refer to this part of the read cache, which the kernel cannot take back meanwhile.
-pub const READ_CACHE_SPLICED_DIVISOR: usize = 16;
-/// So much of the cache does not count for that, because a small container has no room for it. Bytes.
-pub const READ_CACHE_UNSPLICED_BYTES: usize = 1 << 30;
 /// Size of a read operation while the shard writes, in bytes.
 pub const QUEUED_READ_BYTES: usize = 256 * 1024;
 /// Time between the starts of cold reads while the shard writes, in nanoseconds per byte. Sending takes about a quarter of that.

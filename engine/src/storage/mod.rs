@@ -30,12 +30,10 @@ use std::sync::atomic::AtomicUsize;
 
 pub use descriptor_budget::DescriptorBudget;
 use integrity::corrupt_ranges::CorruptRanges;
-use limits::{READ_CACHE_SPLICED_DIVISOR, READ_CACHE_UNSPLICED_BYTES};
 use millrace_formats::types::{LogId, Offset, ShardId};
 use millrace_io::EnvFile;
 use millrace_io::disk_turns::DiskQueues;
 use millrace_io::memory::lending::Lenders;
-use millrace_io::memory::spliceable;
 use millrace_io::shortage::Shortage;
 use millrace_io::write_progress::{RunningWrite, WriteKind, WriteProgress};
 use millrace_io::{Env, lacks_resources};
@@ -273,11 +271,6 @@ impl Storage {
         self.0.read_ahead.allowance.replace(lenders.read_ahead.allowance(bytes, shards));
         let cache_bytes = self.0.settings.read_cache_bytes;
         self.0.read_cache.allowance.replace(lenders.read_cache.allowance(cache_bytes, shards));
-        let all_bytes = cache_bytes.saturating_mul(shards.into());
-        let large_part = all_bytes.saturating_sub(READ_CACHE_UNSPLICED_BYTES);
-        // The size of the cache may be set above the limit of a container. This is a quarter of `millrace.memory.bytes`.
-        let room = 4 * bytes * usize::from(shards);
-        spliceable::set_held_bytes_max(room.min(large_part / READ_CACHE_SPLICED_DIVISOR));
         if shards > 1 {
             self.0.read_cache.hold_blocks_in_use(bytes);
         }

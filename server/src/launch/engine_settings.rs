@@ -20,7 +20,10 @@ use millrace_metadata::record::{Endpoint, UserScramCredential};
 use millrace_metadata::topic_config::value::ConfigValue;
 
 use super::listeners::Addresses;
-use crate::limits::{CACHE_MEMORY_DIVISOR, RESPONSE_MEMORY_DIVISOR};
+use crate::limits::{
+    CACHE_MEMORY_DIVISOR, RESPONSE_MEMORY_DIVISOR, SPLICED_CACHE_DIVISOR, SPLICED_MEMORY_DIVISOR,
+    UNSPLICED_CACHE_BYTES,
+};
 
 /// The engine's settings. `addresses` has the ports that were chosen for listeners with port 0.
 pub(super) fn engine_settings(config: &Arc<BrokerConfig>, addresses: &Addresses) -> EngineSettings {
@@ -201,6 +204,13 @@ fn shares_cores(
     default_shards: Option<usize>,
 ) -> bool {
     usable < allowed || default_shards.is_some_and(|shards| shards + 1 < cores.min(SHARDS_MAX + 1))
+}
+
+/// How much of the read cache all sockets may refer to instead of a copy.
+pub(super) fn spliced_bytes_max(config: &BrokerConfig) -> usize {
+    let large_part = config.millrace.read_cache_bytes.saturating_sub(UNSPLICED_CACHE_BYTES);
+    let room = config.millrace.memory_bytes / SPLICED_MEMORY_DIVISOR;
+    usize::try_from(room.min(large_part / SPLICED_CACHE_DIVISOR)).unwrap_or(usize::MAX)
 }
 
 /// Logs what the broker uses of the machine.

@@ -13,6 +13,7 @@ use millrace_engine::boot::lock::DirLocks;
 use millrace_engine::boot::{self, BootError, BrokerIdentity, BrokerSignals, EngineSettings};
 use millrace_formats::types::ShardId;
 use millrace_io::memory::huge_pages::PostponedHugePages;
+use millrace_io::memory::spliceable;
 use millrace_store::StoreClient;
 use sd_notify::NotifyState;
 
@@ -129,6 +130,7 @@ pub(super) fn serve(
             ..server.engine_settings()
         };
         super::engine_settings::log_resources(config, &settings);
+        spliceable::set_held_bytes_max(super::engine_settings::spliced_bytes_max(config));
         node.run_broker(server, settings, of_broker, &reports, port_reservations)
     } else {
         drop(port_reservations);

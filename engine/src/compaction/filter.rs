@@ -7,14 +7,14 @@ use millrace_formats::record::batches::RecordBatch;
 use millrace_formats::record::compression::DecompressError;
 use millrace_formats::record::control::EndTransactionMarker;
 use millrace_formats::record::recompress::RecompressError;
-use millrace_formats::record::records::{Record, RecordError};
+use millrace_formats::record::records::{Record, RecordError, Records};
 use millrace_formats::record::retain::{narrow_to_records, write_empty, write_retained};
 use millrace_formats::types::{Offset, ProducerId, TimestampMs};
 
 use super::key_sorter::RecordBitmap;
 use super::offset_map::OffsetMap;
 use super::transactions::Transactions;
-use super::{KeyIndex, LastRecord};
+use super::{GROUP_KEYS, KeyIndex, LastRecord};
 
 /// The size of the largest segment that Kafka can open.
 const SEGMENT_BYTES_MAX: i64 = i32::MAX as i64;
@@ -86,13 +86,17 @@ impl<K: KeyIndex> KeyCollector<K> {
         } else if !self.transactions.is_aborted(header) && header.next_offset() > self.start_offset
         {
             let decoded = RecordBatch::decode(header, batch, limit)?;
-            for record in decoded.records() {
-                let record = record?;
-                let offset = record_offset(&decoded.header, &record);
-                if let Some(key) = record.key
-                    && offset >= self.start_offset
-                    && !self.keys.insert(key, offset)
-                {
+            let (mut records, mut group) = (decoded.records(), Vec::new());
+            while next_group(&mut records, &mut group)? {
+                let (mut keys, mut count) = ([(&[][..], 0); GROUP_KEYS], 0);
+                for record in &group {
+                    let offset = record_offset(&decoded.header, record);
+                    if let Some(key) = record.key.filter(|_| offset >= self.start_offset) {
+                        keys[count] = (key, offset);
+                        count += 1;
+                    }
+                }
+                if !self.keys.insert(&keys[..count]) {
                     self.is_full = true;
                     return Ok(());
                 }
@@ -132,6 +136,14 @@ impl LatestRecords {
         match self {
             Self::Map(map) => map.latest_offset(),
             Self::Bitmap(bitmap) => bitmap.latest_offset(),
+        }
+    }
+
+    /// What the map has for the keys of a group of records.
+    fn mapped_offsets(&self, group: &[Record<'_>]) -> [Option<Offset>; GROUP_KEYS] {
+        match self {
+            Self::Map(map) => map.get(group.iter().map(|record| record.key.unwrap_or_default())),
+            Self::Bitmap(_) => [None; GROUP_KEYS],
         }
     }
 }
@@ -246,12 +258,15 @@ impl RecordFilter {
         let decoded = RecordBatch::decode(stored, batch, limit)?;
         let header = &decoded.header;
         let (mut verdicts, mut kept_count, mut can_expire) = (Vec::new(), 0, is_obsolete_marker);
-        for record in decoded.records() {
-            let record = record?;
-            let is_kept = header.is_control() || self.is_kept(header, &record, is_horizon_over);
-            verdicts.push(is_kept);
-            kept_count += usize::from(is_kept);
-            can_expire |= is_kept && record.value.is_none();
+        let (mut records, mut group) = (decoded.records(), Vec::new());
+        while next_group(&mut records, &mut group)? {
+            for (record, mapped) in group.iter().zip(self.latest.mapped_offsets(&group)) {
+                let is_kept =
+                    header.is_control() || self.is_kept(header, record, mapped, is_horizon_over);
+                verdicts.push(is_kept);
+                kept_count += usize::from(is_kept);
+                can_expire |= is_kept && record.value.is_none();
+            }
         }
         self.stats.records_read += verdicts.len() as u64;
         self.stats.records_kept += kept_count as u64;
@@ -289,15 +304,18 @@ impl RecordFilter {
         &mut self,
         header: &BatchHeader,
         record: &Record<'_>,
+        mapped: Option<Offset>,
         is_horizon_over: bool,
     ) -> bool {
         let offset = record_offset(header, record);
         if offset > self.latest.latest_offset() {
             return true;
         }
-        let Some(key) = record.key else { return false };
+        if record.key.is_none() {
+            return false;
+        }
         let is_latest = match &mut self.latest {
-            LatestRecords::Map(map) => map.get(key).is_none_or(|latest| offset >= latest),
+            LatestRecords::Map(_) => mapped.is_none_or(|latest| offset >= latest),
             LatestRecords::Bitmap(bitmap) => bitmap.is_next_latest(),
         };
         is_latest && (record.value.is_some() || !is_horizon_over)
@@ -311,6 +329,18 @@ impl RecordFilter {
             None => header.is_control() && header.producer_epoch == last.epoch,
         })
     }
+}
+
+/// Replaces `group` with the next records. Returns false if there are none.
+fn next_group<'a>(
+    records: &mut Records<'a>,
+    group: &mut Vec<Record<'a>>,
+) -> Result<bool, RecordError> {
+    group.clear();
+    for record in records.take(GROUP_KEYS) {
+        group.push(record?);
+    }
+    Ok(!group.is_empty())
 }
 
 /// The offset of a record, within the range of its batch. As in Kafka, producers can store any offsets in an uncompressed batch.

@@ -139,21 +139,15 @@ impl KeySorter {
         self.run.sort_unstable_by(|a, b| b.cmp(a));
         self.run.dedup_by(|older, newer| self.numbering.supersedes(*newer, *older));
     }
-}
 
-impl KeyIndex for KeySorter {
-    fn insert(&mut self, key: &[u8], offset: Offset) -> bool {
+    fn push(&mut self, key: &[u8], offset: Offset) {
         let number = self.numbering.records;
-        if self.is_full {
-            return false;
-        }
         self.numbering.records += 1;
         let is_clean = offset < self.first_dirty_offset && number == self.numbering.clean_records;
         self.numbering.clean_records += u32::from(is_clean);
         let entry = self.hasher.hash(key).as_u128() << u32::BITS | Entry::from(number);
         if self.is_run_complete {
-            self.overflow.push(entry);
-            return true;
+            return self.overflow.push(entry);
         }
         self.run.push(entry);
         if self.run.len() >= self.limits.run_entries {
@@ -161,6 +155,15 @@ impl KeyIndex for KeySorter {
             // If most of its records were superseded, the run takes more.
             self.is_run_complete = self.run.len() > self.limits.run_entries / 2;
         }
+    }
+}
+
+impl KeyIndex for KeySorter {
+    fn insert(&mut self, records: &[(&[u8], Offset)]) -> bool {
+        if self.is_full {
+            return records.is_empty();
+        }
+        records.iter().for_each(|(key, offset)| self.push(key, *offset));
         true
     }
 

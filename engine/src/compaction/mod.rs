@@ -15,11 +15,14 @@ mod tests;
 
 use millrace_formats::types::{Offset, ProducerEpoch};
 
+/// So many keys are looked up together, so that the processor waits for their memory only once.
+pub const GROUP_KEYS: usize = 32;
+
 /// Takes the keys of a log in the order of their offsets.
 pub trait KeyIndex {
-    /// Adds the key of a record. Returns false if the index is full.
+    /// Adds the keys and offsets of up to [`GROUP_KEYS`] records. Returns false if the index is full before the last one.
     #[must_use]
-    fn insert(&mut self, key: &[u8], offset: Offset) -> bool;
+    fn insert(&mut self, records: &[(&[u8], Offset)]) -> bool;
 
     /// Notes that the index covers all records up to `offset`, where a batch ends.
     fn advance(&mut self, offset: Offset);

@@ -20,7 +20,7 @@ from . import mirroring, mirroring_faults, mirroring_kafka, mirroring_limits, mi
 from . import delegation_tokens, kafka_3_9, kerberos, rules_in_java, strimzi_oauth, topic_policies  # noqa: F401
 from . import mirroring_switches  # noqa: F401
 from . import manual_secured  # noqa: F401
-from . import budgets, failover, large_records, memory_mix, recycling  # noqa: F401
+from . import budgets, failover, large_records, memory_mix, recycling, storage_budgets  # noqa: F401
 from . import commands_elections, commands_json, commands_share  # noqa: F401
 from . import reassignments, rebalance  # noqa: F401
 from . import health_command, lost_history, migrate_check  # noqa: F401

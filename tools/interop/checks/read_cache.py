@@ -28,6 +28,12 @@ def cached_bytes(admin: str) -> float:
     return sum(float(line.split()[-1]) for line in lines if line.startswith("millrace_read_cache_bytes"))
 
 
+def produce(connection: wire.Connection, batch: bytes, count: int) -> None:
+    for _ in range(count):
+        error, _ = wire.produced(connection.call(wire.PRODUCE, 3, wire.produce_body(TOPIC, batch)))
+        expect(error == 0, f"error {error}")
+
+
 def replay(connection: wire.Connection, batch: bytes) -> None:
     for offset in range(BATCHES):
         error, _, records = wire.fetched(connection.call(wire.FETCH, 4, wire.fetch_body(TOPIC, offset)))
@@ -41,7 +47,8 @@ def replay(connection: wire.Connection, batch: bytes) -> None:
        quick=False)
 def taken_back(context: Context) -> None:
     admin = f"127.0.0.1:{kafka_node.free_port()}"
-    settings = {"millrace.admin.listener": admin, "millrace.shards": "1", "millrace.read.cache.bytes": str(8 * LIMIT)}
+    # Sockets refer to the blocks of a cache with more than 1 GiB, instead of copying them.
+    settings = {"millrace.admin.listener": admin, "millrace.shards": "1", "millrace.read.cache.bytes": str(32 * LIMIT)}
     with MemoryCgroup("millrace-interop", LIMIT) as group:
         context.note(group.missing or f"in a cgroup with a limit of {LIMIT // MIB} MiB")
         broker = context.broker = context.fresh({**TEST_SETTINGS, **settings})
@@ -49,9 +56,7 @@ def taken_back(context: Context) -> None:
         with broker, wire.Connection(broker.port, seconds=30) as connection:
             expect(wire.created(connection.call(wire.CREATE_TOPICS, 4, wire.create_topic(TOPIC))) == 0, "cannot create the topic")
             batch = wire.batch([os.urandom(960_000)])
-            for _ in range(BATCHES):
-                error, _ = wire.produced(connection.call(wire.PRODUCE, 3, wire.produce_body(TOPIC, batch)))
-                expect(error == 0, f"error {error}")
+            produce(connection, batch, BATCHES)
             for _ in range(REPLAYS_MAX):
                 replay(connection, batch)
                 if cached_bytes(admin) > LIMIT:

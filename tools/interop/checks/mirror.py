@@ -75,6 +75,7 @@ class Mirror:
     def switch_despite(self, *texts: str) -> None:
         """Each text has to be part of one difference, and no others may exist."""
         refusal = json.loads(self.switch("--output", "json", code=1).splitlines()[0])
+        expect("differences" in refusal, f"the switch has not compared the clusters: {refusal}")
         found = [it["detail"] for it in refusal["differences"]]
         expect(len(found) == len(texts) and all(any(text in it for it in found) for text in texts), f"expected {texts}: {found}")
         expect("MIRRORING" in self.command("--describe"), "a refused switch has opened the topics")

@@ -1,12 +1,15 @@
-"""Mirrors with many partitions, and in clusters with nodes that lack mirroring."""
+"""Mirrors with many or moving partitions, and in clusters with nodes that lack mirroring."""
 
 import contextlib
+import time
 
 from check import Context, check, expect
 from cluster import Cluster, CombinedCluster
 
 from . import cluster, confluent, memory, wire
-from .mirror import OPTIONS, SETTINGS, Mirror, node, records, write
+from .health_views import watched
+from .many_shards import metric
+from .mirror import OPTIONS, SETTINGS, WAIT_SECONDS, Mirror, node, records, write
 from .releases import BUILD_SECONDS, FIRST_WITH_QUORUM, program_of
 
 LONG = OPTIONS | {"long": True, "seconds": BUILD_SECONDS + 600}
@@ -70,3 +73,24 @@ def with_kafka(context: Context) -> None:
     with node(context, "source") as source, Cluster(context.work / "copy", brokers=1, controllers=1, overrides=SETTINGS) as copy:
         mirror = Mirror(context, source, copy)
         mirror.expect_refusal("0.5", "--create", *mirror.configuration())
+
+
+@check("mirroring: fetchers keep their connections while partitions move between shards", **OPTIONS)
+def moving_partitions(context: Context) -> None:
+    partitions, moves = 4, 200
+    with watched(node(context, "source")) as source, watched(node(context, "copy", {"millrace.shards.shuffle.ms": 20})) as copy:
+        def counts() -> tuple[int, int]:
+            return sum(metric(copy, "millrace_shard_moves_total")), sum(metric(source, "millrace_connections_accepted_total"))
+        confluent.create(source, "orders", partitions)
+        mirror = Mirror(context, source, copy, {"mirror.refresh.interval.ms": 3_600_000})
+        mirror.start()
+        began, (moved, accepted) = time.monotonic(), counts()
+        write(source, "orders", 40, partitions)
+        confluent.until(lambda: counts()[0] >= moved + moves, "too few partitions move", WAIT_SECONDS)
+        connections, seconds = counts()[1] - accepted, time.monotonic() - began
+        context.note(f"{connections} connections for {moves} moves in {seconds:.0f} s")
+        # The fetchers follow every 5 s.
+        expect(0 < connections <= partitions * (seconds / 5 + 5), f"{connections} connections to the source in {seconds:.0f} s")
+        write(source, "orders", 40, partitions)
+        mirror.switch()
+        expect(records(copy, "orders") == records(source, "orders"), "the copy differs")

@@ -5,27 +5,49 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use millrace_base::inject_fault;
-use millrace_formats::types::ShardId;
+use millrace_formats::types::{Nanos, ShardId};
 use millrace_metadata::mirrors::{Mark, Mirror, producer_id_mask, tombstone_ms};
 
 use super::led;
-use super::state::{Runner, sleep};
+use super::state::{Runner, is_raised_within, sleep};
 use crate::api::{Broker, tell_shard};
 use crate::mirror::plan::{Assignment, Assignments, Plan};
 use crate::mirror::settings::MirrorSettings;
 
 /// Changes of the metadata within this time are applied together.
 const INTERVAL_MS: u64 = 50;
+/// Fetchers follow their partitions to other shards at most this often, because that ends their connections and discards the responses
+/// on their way. Meanwhile, the earlier shards forward their calls.
+const FOLLOW_INTERVAL_MS: u64 = 5_000;
 /// The responses of all mirrors take this part of `millrace.memory.bytes`, in addition to it.
 const MEMORY_DIVISOR: u64 = 8;
 const RESPONSE_BYTES_MIN: u64 = 16 << 10;
 const RESPONSE_BYTES_MAX: u64 = 16 << 20;
 
 pub(super) async fn run(broker: &Rc<Broker>, runner: &Runner, settings: &Arc<MirrorSettings>) {
-    let mut sent = (BTreeMap::new(), 0);
+    let (env, mut sent, mut may_follow) = (broker.client.env(), (BTreeMap::new(), 0), Nanos(0));
+    let has_moved =
+        || runner.shards.borrow().iter().any(|(id, it)| broker.client.owner(*id) != *it);
     loop {
-        runner.reassign.wait().await;
+        if has_moved() {
+            is_raised_within(env, &runner.reassign, may_follow.ms_since(env.now()) + 1).await;
+        } else {
+            runner.reassign.wait().await;
+        }
+        // Calls are not forwarded to another log directory.
+        let dirs = broker.client.log_dirs();
+        runner.shards.borrow_mut().retain(|id, shard| {
+            dirs.first_shard_beside(*shard) == dirs.first_shard_beside(broker.client.owner(*id))
+        });
+        if env.now() >= may_follow && has_moved() {
+            runner.shards.take();
+            may_follow = env.now().plus_ms(FOLLOW_INTERVAL_MS);
+        }
         let wanted = assignments(broker, runner, settings);
+        let shards = wanted.iter().flat_map(|(shard, fetchers)| {
+            fetchers.values().flat_map(BTreeMap::keys).map(|id| (*id, *shard))
+        });
+        runner.shards.replace(shards.collect());
         let response_bytes =
             response_bytes(broker, settings, wanted.values().map(BTreeMap::len).sum());
         for shard in BTreeSet::from_iter(wanted.keys().chain(sent.0.keys())) {
@@ -42,7 +64,7 @@ pub(super) async fn run(broker: &Rc<Broker>, runner: &Runner, settings: &Arc<Mir
             });
         }
         sent = (wanted, response_bytes);
-        sleep(broker.client.env(), INTERVAL_MS).await;
+        sleep(env, INTERVAL_MS).await;
     }
 }
 
@@ -78,8 +100,9 @@ fn assignments(
     };
     let mut wanted = BTreeMap::<ShardId, Assignments>::new();
     let led = led::partitions(broker, &image, &runner.name);
-    let shards =
-        BTreeSet::from_iter(led.iter().map(|it| image.owners.shard_of(it.id))).len().max(1) as u64;
+    let shards = BTreeSet::from_iter(led.iter().map(|it| runner.shard_of(broker, it.id)))
+        .len()
+        .max(1) as u64;
     let connections = settings.fetchers.div_ceil(shards);
     for partitions in led.chunk_by(|a, b| a.id.topic_id == b.id.topic_id) {
         let link = partitions[0].link;
@@ -115,7 +138,7 @@ fn assignments(
                 turn.wrapping_add(id.topic_id.0 as u64) % connections,
             );
             wanted
-                .entry(image.owners.shard_of(id))
+                .entry(runner.shard_of(broker, id))
                 .or_default()
                 .entry(fetcher)
                 .or_default()

@@ -8,6 +8,7 @@ use millrace_formats::types::{LeaderEpoch, Offset, TopicPartition};
 use millrace_metadata::MetadataImage;
 use millrace_metadata::mirrors::{Mark, MirroredTopic};
 
+use super::state::Runner;
 use crate::api::{Broker, on_shard};
 use crate::mirror::plan::Status;
 
@@ -46,16 +47,16 @@ pub(super) fn partitions<'a>(
 /// Asks the shards about the partitions. Those that are not open in the expected epoch are left out.
 pub(super) async fn inspect<'a>(
     broker: &Rc<Broker>,
-    mirror: &str,
+    runner: &Runner,
     led: Vec<Led<'a>>,
 ) -> Vec<(Led<'a>, MirroredLog, Status)> {
     let mut by_shard = BTreeMap::<_, Vec<_>>::new();
     for partition in led {
-        by_shard.entry(broker.client.owner(partition.id)).or_default().push(partition);
+        by_shard.entry(runner.shard_of(broker, partition.id)).or_default().push(partition);
     }
     let calls = by_shard.into_iter().map(|(shard, led)| {
         let (call, mirror) =
-            (InspectMirrored(led.iter().map(|it| it.id).collect()), mirror.to_owned());
+            (InspectMirrored(led.iter().map(|it| it.id).collect()), runner.name.clone());
         let ask = move |broker: Rc<Broker>| async move {
             (broker.client.call(shard, call).await, broker.mirrors.fetchers.statuses(&mirror))
         };

@@ -58,7 +58,7 @@ async fn describe_mirror(
     let runner = broker.mirrors.runner(mirror.name).unwrap_or_default();
     let led = led::partitions(broker, image, mirror.name);
     let mut witnesses = witnesses(broker, image, mirror.name, &led).await;
-    let logs = led::inspect(broker, mirror.name, led).await;
+    let logs = led::inspect(broker, &runner, led).await;
     let (mask, now_ms) =
         (producer_id_mask(mirror.source_id(), &broker.cluster_id), broker.client.env().wall_ms());
     let mut by_topic = BTreeMap::<_, Vec<_>>::new();

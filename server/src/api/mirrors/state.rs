@@ -6,13 +6,14 @@ use std::rc::Rc;
 
 use millrace_engine::shard::call::MirrorError;
 use millrace_formats::codec::Str;
-use millrace_formats::types::{Offset, TimestampMs, TopicPartition};
+use millrace_formats::types::{Offset, ShardId, TimestampMs, TopicPartition};
 use millrace_io::Env;
 use millrace_io::event::{Event, race};
 use millrace_metadata::MetadataImage;
 use millrace_metadata::configs::ConfigMap;
 use millrace_metadata::mirrors::{Mirror, MirroredTopic};
 
+use crate::api::Broker;
 use crate::mirror::awaited_end::AwaitedEnd;
 use crate::mirror::shard::{Fetchers, TaskGuard};
 use crate::mirror::source::SourceView;
@@ -54,6 +55,8 @@ pub(super) struct Runner {
     pub comparison: RefCell<Option<MirrorComparison>>,
     /// Why partitions do not complete a cut or a stop.
     pub obstacles: RefCell<BTreeMap<TopicPartition, MirrorError>>,
+    /// Where each partition is fetched. It may have moved since.
+    pub shards: RefCell<BTreeMap<TopicPartition, ShardId>>,
     pub reassign: Event,
     pub inspect: Event,
     pub find_leaders: Event,
@@ -64,6 +67,11 @@ impl Runner {
     pub fn new(mirror: Mirror<'_>) -> Self {
         let (name, source_id) = (mirror.name.to_owned(), mirror.source_id().to_owned());
         Self { name, source_id, values: mirror.settings(), ..Self::default() }
+    }
+
+    /// The shard that has the fetcher of a partition, or would get it.
+    pub fn shard_of(&self, broker: &Broker, id: TopicPartition) -> ShardId {
+        self.shards.borrow().get(&id).copied().unwrap_or_else(|| broker.client.owner(id))
     }
 
     /// Logs the first problem if it is new.

@@ -160,12 +160,12 @@ async fn measure_lags(
     let ends = source.offsets(view, led.iter().map(named).collect(), LATEST).await;
     let (mut own_starts, mut starts) = (BTreeMap::new(), Offsets::new());
     if with_starts {
-        let logs = led::inspect(broker, &runner.name, led.clone()).await;
+        let logs = led::inspect(broker, runner, led.clone()).await;
         own_starts
             .extend(logs.into_iter().map(|(partition, log, _)| (partition.id, log.log_start)));
         starts = source.offsets(view, led.iter().map(named).collect(), EARLIEST).await;
     }
-    let logs = led::inspect(broker, &runner.name, led).await;
+    let logs = led::inspect(broker, runner, led).await;
     let mut lags = runner.lags.borrow_mut();
     lags.retain(|id, lag| {
         lag.is_current = false;

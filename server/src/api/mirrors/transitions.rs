@@ -49,7 +49,7 @@ async fn advance(broker: &Rc<Broker>, runner: &Runner) {
         runner.inspect.raise();
     }
     let (mut steps, mut reports) = (Vec::new(), BTreeMap::<_, BTreeMap<_, Vec<_>>>::new());
-    for (partition, log, status) in led::inspect(broker, &runner.name, led).await {
+    for (partition, log, status) in led::inspect(broker, runner, led).await {
         let Led { id, leader_epoch, .. } = partition;
         let cannot_cut = runner.obstacles.borrow().get(&id) == Some(&MirrorError::RemoteRecords);
         let source_end = runner.lags.borrow().get(&id).map(|lag| lag.source_end);

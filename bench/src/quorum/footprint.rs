@@ -31,8 +31,7 @@ pub fn measure(
     figures.add("idle controller: resident memory", Unit::Bytes, memory());
 
     for (topic, size) in topics_of(partitions) {
-        brokers.send_heartbeats()?;
-        brokers.client.create_topic(&topic, size, NODE_IDS.len() as i16, &[])?;
+        brokers.create_topic(&topic, size)?;
     }
     brokers.idle(time / 2)?;
     let name = format!("controller with {partitions} partitions: resident memory");

@@ -13,10 +13,10 @@ use millrace_protocol::messages::{
     ApiVersionsRequest, BrokerHeartbeatRequest, BrokerRegistrationRequest,
 };
 
-use super::requests::{connect, leader, retry};
+use super::requests::{accept_existing, connect, leader, retry};
 use crate::client::setup::require;
 use crate::clock::{Clock, sleep};
-use crate::target::quorum::Quorum;
+use crate::target::quorum::{NODE_IDS, Quorum};
 use crate::target::start_error::{StartError, io_error};
 use crate::{sys, wire};
 
@@ -24,22 +24,23 @@ const BROKER_IDS: [i32; 3] = [11, 12, 13];
 /// The default of `broker.heartbeat.interval.ms`.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 
-pub struct StandIns {
+pub struct StandIns<'a> {
+    quorum: &'a Quorum<'a>,
     /// A connection to the active controller.
-    pub client: BlockingClient,
+    client: BlockingClient,
     epochs: Vec<i64>,
     /// Their advertised port. A controller may take a refused connection for the end of a broker.
     _listener: TcpListener,
 }
 
-impl StandIns {
+impl<'a> StandIns<'a> {
     /// Waits until they are unfenced.
-    pub fn register(quorum: &Quorum<'_>) -> Result<Self, StartError> {
+    pub fn register(quorum: &'a Quorum<'a>) -> Result<Self, StartError> {
         let listener = TcpListener::bind("127.0.0.1:0").map_err(io_error("cannot open a port"))?;
         let port = listener.local_addr().map_err(io_error("cannot open a port"))?.port();
-        let mut client = connect(&quorum.layout.controller(leader(quorum)?.0))?;
+        let mut client = connect_to_leader(quorum)?;
         let features = features(&mut client)?;
-        let mut epochs = Vec::new();
+        let mut stand_ins = Self { quorum, client, epochs: Vec::new(), _listener: listener };
         for broker_id in BROKER_IDS {
             // Kafka reserves the lowest ids.
             let id = Uuid(u128::from(broker_id.unsigned_abs()) << 64);
@@ -57,28 +58,52 @@ impl StandIns {
                 log_dirs: vec![id],
                 ..Default::default()
             };
-            epochs.push(retry(|| {
+            let epoch = stand_ins.on_leader(|client| {
                 let response = client.request(&request)?;
                 check_error_code("registering a broker", response.error_code, None)?;
                 Ok(response.broker_epoch)
-            })?);
+            })?;
+            stand_ins.epochs.push(epoch);
         }
-        let mut stand_ins = Self { client, epochs, _listener: listener };
-        retry(|| stand_ins.send_heartbeats())?;
+        stand_ins.send_heartbeats()?;
         Ok(stand_ins)
     }
 
-    /// Fails if a broker is fenced.
-    pub fn send_heartbeats(&mut self) -> Result<(), RequestError> {
-        for (broker_id, &broker_epoch) in BROKER_IDS.into_iter().zip(&self.epochs) {
-            let response = self.client.request(&BrokerHeartbeatRequest {
-                broker_id,
-                broker_epoch,
-                current_metadata_offset: broker_epoch,
-                ..Default::default()
+    /// Repeats a request until it succeeds. A busy machine causes elections, after which another controller has to get it.
+    fn on_leader<T>(
+        &mut self,
+        attempt: impl Fn(&mut BlockingClient) -> Result<T, RequestError>,
+    ) -> Result<T, RequestError> {
+        retry(|| {
+            let result = attempt(&mut self.client);
+            if result.is_err() {
+                self.client = connect_to_leader(self.quorum)?;
+            }
+            result
+        })
+    }
+
+    pub fn create_topic(&mut self, topic: &str, partitions: i32) -> Result<(), RequestError> {
+        self.send_heartbeats()?;
+        let replicas = NODE_IDS.len() as i16;
+        self.on_leader(|client| {
+            accept_existing(client.create_topic(topic, partitions, replicas, &[]))
+        })
+    }
+
+    /// Waits until no broker is fenced.
+    fn send_heartbeats(&mut self) -> Result<(), RequestError> {
+        for (broker_id, broker_epoch) in BROKER_IDS.into_iter().zip(self.epochs.clone()) {
+            self.on_leader(|client| {
+                let response = client.request(&BrokerHeartbeatRequest {
+                    broker_id,
+                    broker_epoch,
+                    current_metadata_offset: broker_epoch,
+                    ..Default::default()
+                })?;
+                check_error_code("sending a heartbeat", response.error_code, None)?;
+                require(!response.is_fenced, "for a broker to be unfenced")
             })?;
-            check_error_code("sending a heartbeat", response.error_code, None)?;
-            require(!response.is_fenced, "for a broker to be unfenced")?;
         }
         Ok(())
     }
@@ -92,6 +117,10 @@ impl StandIns {
         }
         Ok(())
     }
+}
+
+fn connect_to_leader(quorum: &Quorum<'_>) -> Result<BlockingClient, RequestError> {
+    connect(&quorum.layout.controller(leader(quorum)?.0))
 }
 
 /// All that the controller supports.

@@ -158,11 +158,13 @@ class Container:
         self.broker.prefix = self.group.prefix()
         self.port, self.bootstrap = self.broker.port, stack.enter_context(self.broker).bootstrap
 
-    def restart(self, is_crash: bool) -> None:
+    def stop(self, is_crash: bool) -> None:
         if is_crash:
             self.broker.kill()
         else:
             expect(self.broker.stop(300) == 0, f"the shutdown has failed:\n{self.broker.log_tail()}")
+
+    def start(self) -> None:
         self.broker.start()
 
     def failure(self) -> str:
@@ -186,9 +188,8 @@ class EmulatedContainer:
         self.start = functools.partial(self.machine.start_broker, limit_mib, {**settings, **admin})
         self.start()
 
-    def restart(self, is_crash: bool) -> None:
+    def stop(self, is_crash: bool) -> None:
         self.machine.run("kill -KILL $broker && ! wait $broker" if is_crash else "kill $broker && wait $broker")
-        self.start()
 
     def failure(self) -> str:
         return self.machine.run(f"kill -0 $broker && grep -qx 'oom_kill 0' {CGROUP}/memory.events || tail -n 15 {CGROUP}/memory.events /log")
@@ -245,7 +246,8 @@ def survives(kind: type[Container | EmulatedContainer], limit_mib: int, shards: 
                 peak = max(peak, now, key=lambda it: sum(it.values()))
                 time.sleep(0.5)
                 expect(not (failure := broker.failure()), f"in round {number}, after {peak}: {failure}")
-            broker.restart(is_crash=choices.random() < 2 / 3)
+            broker.stop(is_crash=choices.random() < 2 / 3)
+            broker.start()
             loads.end()
             ledger.flush()
         found = [value for _, value in confluent.read_partitions(broker, LEDGER, 1)[0]]
@@ -253,6 +255,7 @@ def survives(kind: type[Container | EmulatedContainer], limit_mib: int, shards: 
         context.note(f"peak {sum(peak.values()) // MIB} MiB: " + ", ".join(f"{use} {size // MIB}" for use, size in peak.items()))
         expect("other" in peak, "the metrics have never been available")
         expect(sum(peak.values()) < limit_mib * MIB, f"with its sockets, the broker has exceeded the limit: {peak}")
+        broker.stop(is_crash=False)
 
 
 for each in itertools.product((512, 2048), (1, 15)):

@@ -40,9 +40,9 @@ def _end(text):
     return (text or "(nothing)").strip()[-1500:]
 
 
-def tool(main, *arguments, options=SMALL_JVM, jars=provision.JARS, **run_options):
-    """Runs one of Kafka's tools by its main class. Returns its stdout."""
-    out, _ = run(kafka_node.java(main, *arguments, options=options, jars=jars), **run_options)
+def tool(main, *arguments, options=SMALL_JVM, jars=provision.JARS, seconds=100, **run_options):
+    """Runs one of Kafka's tools by its main class. Returns its stdout. Beside many brokers, it may get less than a tenth of a core."""
+    out, _ = run(kafka_node.java(main, *arguments, options=options, jars=jars), seconds=seconds, **run_options)
     return out
 
 

@@ -65,7 +65,7 @@ impl<'a> StandIns<'a> {
             })?;
             stand_ins.epochs.push(epoch);
         }
-        stand_ins.send_heartbeats()?;
+        retry(|| stand_ins.send_heartbeats())?;
         Ok(stand_ins)
     }
 
@@ -91,10 +91,10 @@ impl<'a> StandIns<'a> {
         })
     }
 
-    /// Waits until no broker is fenced.
+    /// Fails if a broker is fenced.
     fn send_heartbeats(&mut self) -> Result<(), RequestError> {
         for (broker_id, broker_epoch) in BROKER_IDS.into_iter().zip(self.epochs.clone()) {
-            self.on_leader(|client| {
+            let is_fenced = self.on_leader(|client| {
                 let response = client.request(&BrokerHeartbeatRequest {
                     broker_id,
                     broker_epoch,
@@ -102,8 +102,9 @@ impl<'a> StandIns<'a> {
                     ..Default::default()
                 })?;
                 check_error_code("sending a heartbeat", response.error_code, None)?;
-                require(!response.is_fenced, "for a broker to be unfenced")
+                Ok(response.is_fenced)
             })?;
+            require(!is_fenced, "for a broker to be unfenced")?;
         }
         Ok(())
     }

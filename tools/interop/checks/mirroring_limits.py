@@ -1,12 +1,15 @@
 """Mirrors with many or moving partitions, and in clusters with nodes that lack mirroring."""
 
 import contextlib
+import struct
 import time
+from pathlib import Path
 
 from check import Context, check, expect
 from cluster import Cluster, CombinedCluster
 
 from . import cluster, confluent, memory, wire
+from .backup import ALTER_REPLICA_LOG_DIRS
 from .health_views import watched
 from .many_shards import metric
 from .mirror import OPTIONS, SETTINGS, WAIT_SECONDS, Mirror, node, records, write
@@ -92,5 +95,30 @@ def moving_partitions(context: Context) -> None:
         # The fetchers follow every 5 s.
         expect(0 < connections <= partitions * (seconds / 5 + 5), f"{connections} connections to the source in {seconds:.0f} s")
         write(source, "orders", 40, partitions)
+        mirror.switch()
+        expect(records(copy, "orders") == records(source, "orders"), "the copy differs")
+
+
+@check("mirroring: partitions change their log directory and their shard while records are copied", **OPTIONS)
+def changing_log_dirs(context: Context) -> None:
+    partitions, copy = 4, node(context, "copy", {"millrace.shards": 4, "millrace.shards.shuffle.ms": 20})
+    topics = wire.array([wire.string("orders") + wire.array([struct.pack(">i", index) for index in range(partitions)])])
+    copy.add_log_dir()
+    with node(context, "source") as source, copy:
+        def move_to(log_dir: Path) -> None:
+            def have_arrived_after_a_write() -> bool:
+                write(source, "orders", 200, partitions, **{"batch.num.messages": 5})
+                return all((log_dir / f"orders-{index}").exists() for index in range(partitions))
+            with wire.Connection(copy.port, WAIT_SECONDS) as connection:
+                connection.call(ALTER_REPLICA_LOG_DIRS, 1, wire.array([wire.string(str(log_dir)) + topics]))
+            confluent.until(have_arrived_after_a_write, f"the partitions do not move to {log_dir}", WAIT_SECONDS)
+        confluent.create(source, "orders", partitions)
+        write(source, "orders", 40, partitions)
+        mirror = Mirror(context, source, copy, {"mirror.refresh.interval.ms": 3_600_000})
+        mirror.start()
+        mirror.await_copy("orders")
+        for log_dir in copy.log_dirs * 3:
+            move_to(log_dir)
+            mirror.await_copy("orders")
         mirror.switch()
         expect(records(copy, "orders") == records(source, "orders"), "the copy differs")

@@ -31,7 +31,8 @@ unsafe impl Send for FreeBlock {}
 
 /// A shard's memory: a limited number of free blocks of each size class.
 pub struct Pool {
-    size_classes: [ArrayQueue<FreeBlock>; SIZE_CLASS_COUNT],
+    /// Made on demand. In an unused shard, each large queue would occupy a huge page.
+    size_classes: [OnceLock<ArrayQueue<FreeBlock>>; SIZE_CLASS_COUNT],
     /// Memory above this, in use and free, is returned to the system.
     bytes_max: AtomicUsize,
     free_bytes: AtomicUsize,
@@ -44,12 +45,8 @@ impl Pool {
     /// no more than `bytes_max` bytes. Callers have to limit the memory in use.
     #[must_use]
     pub fn new(bytes_max: usize) -> Arc<Self> {
-        let class = |i: usize| {
-            let len = BLOCK_BYTES << i;
-            ArrayQueue::new((bytes_max / len).clamp(64, 16_384))
-        };
         Arc::new(Self {
-            size_classes: std::array::from_fn(class),
+            size_classes: Default::default(),
             bytes_max: AtomicUsize::new(bytes_max),
             free_bytes: AtomicUsize::new(0),
             used_bytes: AtomicUsize::new(0),
@@ -105,7 +102,7 @@ impl Pool {
         for (i, class) in self.size_classes.iter().enumerate().rev() {
             let len = BLOCK_BYTES << i;
             while self.free_bytes.load(Ordering::Relaxed) > keep
-                && let Some(FreeBlock(memory)) = class.pop()
+                && let Some(FreeBlock(memory)) = class.get().and_then(ArrayQueue::pop)
             {
                 self.free_bytes.fetch_sub(len, Ordering::Relaxed);
                 Block::free(memory, len);
@@ -139,7 +136,7 @@ impl Pool {
     #[must_use]
     pub fn lacks_free_chunks(&self, bytes: usize) -> bool {
         self.size_class(CHUNK_BYTES.get())
-            .is_some_and(|free| free.len() * CHUNK_BYTES.get() < bytes)
+            .is_some_and(|free| free.get().map_or(0, ArrayQueue::len) * CHUNK_BYTES.get() < bytes)
             && self.used_bytes() + self.free_bytes() + bytes <= self.bytes_max()
     }
 
@@ -181,12 +178,12 @@ impl Pool {
     }
 
     fn take_free(&self, len: usize) -> Option<NonNull<u8>> {
-        let FreeBlock(memory) = self.size_class(len)?.pop()?;
+        let FreeBlock(memory) = self.size_class(len)?.get()?.pop()?;
         self.free_bytes.fetch_sub(len, Ordering::Relaxed);
         Some(memory)
     }
 
-    fn size_class(&self, len: usize) -> Option<&ArrayQueue<FreeBlock>> {
+    fn size_class(&self, len: usize) -> Option<&OnceLock<ArrayQueue<FreeBlock>>> {
         let index = (len / BLOCK_BYTES).trailing_zeros() as usize;
         self.size_classes.get(index)
     }
@@ -195,8 +192,9 @@ impl Pool {
         let used = self.used_bytes.fetch_sub(len, Ordering::Relaxed) - len;
         let free = self.free_bytes.fetch_add(len, Ordering::Relaxed) + len;
         let keep = used + free <= self.bytes_max();
-        let kept =
-            keep && self.size_class(len).is_some_and(|class| class.push(FreeBlock(memory)).is_ok());
+        let new_queue = || ArrayQueue::new((self.bytes_max() / len).clamp(64, 16_384));
+        let class = self.size_class(len).filter(|_| keep).map(|it| it.get_or_init(new_queue));
+        let kept = class.is_some_and(|class| class.push(FreeBlock(memory)).is_ok());
         if !kept {
             self.free_bytes.fetch_sub(len, Ordering::Relaxed);
             Block::free(memory, len);
@@ -207,7 +205,7 @@ impl Pool {
 impl Drop for Pool {
     fn drop(&mut self) {
         for (i, class) in self.size_classes.iter().enumerate() {
-            while let Some(FreeBlock(memory)) = class.pop() {
+            while let Some(FreeBlock(memory)) = class.get().and_then(ArrayQueue::pop) {
                 Block::free(memory, BLOCK_BYTES << i);
             }
         }

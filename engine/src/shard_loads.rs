@@ -18,6 +18,8 @@ pub(crate) const HAS_ROOM: f64 = 0.7;
 pub(crate) const BUSY: f64 = 0.5;
 /// If a shard stays saturated for so long, moving partitions has not helped.
 const OVERLOADED_MS: u64 = 4_000;
+/// How many shards without partitions are woken at a time. More would delay the active shards that share their cores.
+pub(crate) const UNUSED_WAKE_UPS_MAX: usize = 4;
 
 /// Clones share the state.
 #[derive(Debug, Clone)]
@@ -151,6 +153,14 @@ impl ShardLoads {
         self.broker.active_shards.load(Relaxed).max(1)
     }
 
+    /// All shards, in groups to be asked one after the other: the active ones together, and then a few of the others at a time.
+    #[must_use]
+    pub fn groups_to_wake(&self) -> Vec<Vec<ShardId>> {
+        let all = (0..).take(self.shards.len());
+        let (active, unused): (Vec<_>, Vec<_>) = all.partition(|it| self.is_active(*it));
+        std::iter::once(active).chain(unused.chunks(UNUSED_WAKE_UPS_MAX).map(Vec::from)).collect()
+    }
+
     /// Begins to list the partitions or groups of all shards.
     #[must_use]
     pub fn begin_inventory(&self) -> InventoryGuard {
@@ -208,6 +218,13 @@ impl ShardLoads {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn active_shards_are_woken_together_and_others_a_few_at_a_time() {
+        let loads = ShardLoads::new(12);
+        [0, 1, 2, 3, 7].into_iter().for_each(|shard| loads.set_active(shard, true));
+        assert_eq!(loads.groups_to_wake(), [&[0, 1, 2, 3, 7][..], &[4, 5, 6, 8], &[9, 10, 11]]);
+    }
 
     #[test]
     fn only_lasting_saturation_gets_relief_from_usable_shards_with_little_load() {

@@ -18,11 +18,8 @@ use crate::decompression_budget::DecompressionBudget;
 use crate::disk_health::DiskHealth;
 use crate::quota_usage::QuotaUsage;
 use crate::shard::follower_fetches::FollowerFetches;
-use crate::shard_loads::ShardLoads;
+use crate::shard_loads::{ShardLoads, UNUSED_WAKE_UPS_MAX};
 use crate::wakers::Wakers;
-
-/// How many shards without partitions the watchdog wakes at a time.
-const UNUSED_PROBES_MAX: u64 = 4;
 
 /// The signals of one broker. Clones share them.
 #[derive(Clone)]
@@ -346,9 +343,9 @@ pub struct Watchdog {
 
 impl Watchdog {
     /// Wakes the shards that have not run since the previous probe. The others have shown that they are not stuck. Those without partitions
-    /// take turns by `round`, because many wake-ups at once delay the active shards that share their cores.
+    /// take turns by `round`.
     pub fn probe(&self, round: u64, loads: &ShardLoads) {
-        let turns = (self.is_quiet.len() as u64).div_ceil(UNUSED_PROBES_MAX);
+        let turns = self.is_quiet.len().div_ceil(UNUSED_WAKE_UPS_MAX) as u64;
         for (shard, is_quiet) in (0..).zip(&*self.is_quiet) {
             let has_turn = loads.is_active(shard) || u64::from(shard) % turns == round % turns;
             if is_quiet.swap(true, Ordering::Relaxed) && has_turn {

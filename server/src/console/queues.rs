@@ -1,5 +1,6 @@
 //! Bounded queues from the console's threads to the shards. Probes and metrics have their own, so a slow page cannot delay them.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::sync::{Arc, OnceLock, Weak};
@@ -91,19 +92,23 @@ impl ConsoleQueues {
         typed(self.queue(key).push(job, timeout)?.wait())
     }
 
-    /// Asks all shards at once, and joins their parts on this thread.
+    /// Asks all shards, and joins their parts on this thread.
     pub(super) fn report(&self, query: &Query) -> Result<Answer, HostError> {
         let inventory: InventoryGuard = self.call(0, Job::BeginInventory, SHARD_TIMEOUT)?;
-        let (query, mut all, mut parts) = (Arc::new(query.clone()), Vec::new(), Vec::new());
-        for queue in self.shards.iter() {
-            all.push(queue.push(Job::Report(Arc::clone(&query)), SHARD_TIMEOUT)?);
-        }
-        for pending in all {
-            parts.push(typed(pending.wait())?);
+        let (query, mut parts) = (Arc::new(query.clone()), BTreeMap::new());
+        for group in self.running()?.loads.groups_to_wake() {
+            let mut all = Vec::new();
+            for shard in group {
+                let job = Job::Report(Arc::clone(&query));
+                all.push((shard, self.queue(shard.into()).push(job, SHARD_TIMEOUT)?));
+            }
+            for (shard, pending) in all {
+                parts.insert(shard, typed(pending.wait())?);
+            }
         }
         drop(inventory);
         let node = self.node.get().and_then(Weak::upgrade);
-        Ok(reports::join(node.as_deref(), &query, parts))
+        Ok(reports::join(node.as_deref(), &query, parts.into_values().collect()))
     }
 
     /// Fails unless the broker serves clients.

@@ -77,11 +77,11 @@ pub struct ShardReport {
     /// The time of the report.
     pub now: Nanos,
     /// Latency of Produce requests by stage.
-    pub histograms: Box<ProduceHistograms>,
+    pub histograms: ProduceHistograms,
     /// The slowest Produce requests.
     pub slowest: Vec<SlowProduce>,
     /// Latency of Fetch requests by stage.
-    pub fetch: Box<FetchHistograms>,
+    pub fetch: FetchHistograms,
     /// The times of all requests in Kafka's phases.
     pub phases: RequestPhases,
     /// Its connections.
@@ -142,7 +142,7 @@ impl AdminQueue {
         Self { queues }
     }
 
-    /// Requests a report from every shard, concurrently.
+    /// Requests a report from every shard. They are in the order of the shards.
     pub(super) async fn collect_reports(
         &self,
         running: &RunningBroker,
@@ -155,13 +155,18 @@ impl AdminQueue {
             }
         };
         timeout(Duration::from_millis(InventoryGuard::WAIT_MS_MAX), moved).await.ok();
-        let mut replies = Vec::with_capacity(self.queues.len());
-        for (shard, _) in (0..).zip(&self.queues) {
-            let (reply, report) = oneshot::channel();
-            self.push(shard, AdminRequest::Report { content, reply })?;
-            replies.push((shard, report));
+        let mut reports = Vec::with_capacity(self.queues.len());
+        for group in running.signals.loads.groups_to_wake() {
+            let mut replies = Vec::with_capacity(group.len());
+            for shard in group {
+                let (reply, report) = oneshot::channel();
+                self.push(shard, AdminRequest::Report { content, reply })?;
+                replies.push((shard, report));
+            }
+            reports.extend(receive_all(running, replies).await?);
         }
-        receive_all(running, replies).await
+        reports.sort_unstable_by_key(|report| report.shard);
+        Ok(reports)
     }
 
     /// Asks about unread records. Each list belongs to one shard; the results have the same order.
@@ -250,8 +255,8 @@ async fn report(ctx: &Rc<Broker>, content: ReportContent) -> ShardReport {
     ShardReport {
         shard,
         now: ctx.client.env().now(),
-        histograms: Box::new(stages.produce.clone()),
-        fetch: Box::new(stages.fetch.clone()),
+        histograms: stages.produce.clone(),
+        fetch: stages.fetch.clone(),
         slowest: slowest_since.map_or_else(Vec::new, |at| stages.slowest.since(at)),
         phases: stages.phases.clone(),
         sockets: ctx.metrics.sockets.counts(),

@@ -182,7 +182,7 @@ impl FetchStages {
         reports.iter().for_each(|report| merged.merge(&report.fetch));
         let shard_snapshot = |report: &ShardReport| ShardFetchSnapshot {
             shard: report.shard,
-            counts: FetchSnapshot::from(&*report.fetch),
+            counts: FetchSnapshot::from(&report.fetch),
         };
         Self {
             stages: FETCH_STAGES,
@@ -228,7 +228,7 @@ impl StagesResponse {
             merged.merge(&histograms);
             shards.push(ShardProduceSnapshot {
                 shard,
-                histograms: ProduceSnapshot::from(&*histograms),
+                histograms: ProduceSnapshot::from(&histograms),
             });
             slowest.extend(of_shard.into_iter().map(|slow| SlowRequest::new(shard, slow)));
         }

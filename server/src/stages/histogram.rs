@@ -14,19 +14,28 @@ const BUCKETS: usize = SUB_BUCKETS * (1 + (MAX_BITS - LINEAR_BITS) as usize);
 
 const _: () = assert!(1 << MAX_BITS >= STAGE_NS_MAX);
 
+/// The counts of `N` buckets. They take no memory while all are zero, as they are on most shards.
+#[derive(Debug, Clone, Default)]
+struct Counts<const N: usize>(Option<Box<[u64; N]>>);
+
+impl<const N: usize> Counts<N> {
+    fn all_mut(&mut self) -> &mut [u64; N] {
+        self.0.get_or_insert_with(|| Box::new([0; N]))
+    }
+
+    fn merge(&mut self, other: &Self) {
+        let Some(other) = other.0.as_deref() else { return };
+        self.all_mut().iter_mut().zip(other).for_each(|(count, more)| *count += more);
+    }
+}
+
 /// A histogram of durations.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct Histogram {
-    counts: [u64; BUCKETS],
+    counts: Counts<BUCKETS>,
     count: u64,
     sum_ns: u64,
     max_ns: u64,
-}
-
-impl Default for Histogram {
-    fn default() -> Self {
-        Self { counts: [0; BUCKETS], count: 0, sum_ns: 0, max_ns: 0 }
-    }
 }
 
 /// The bucket of a duration. Upper bounds are inclusive, lower bounds exclusive.
@@ -52,9 +61,7 @@ fn upper_bound_ns(bucket: usize) -> u64 {
 impl Histogram {
     /// Adds a duration.
     pub fn record(&mut self, ns: u64) {
-        if let Some(count) = self.counts.get_mut(bucket_index(ns)) {
-            *count += 1;
-        }
+        self.counts.all_mut()[bucket_index(ns)] += 1;
         self.count += 1;
         self.sum_ns = self.sum_ns.saturating_add(ns);
         self.max_ns = self.max_ns.max(ns);
@@ -62,9 +69,7 @@ impl Histogram {
 
     /// Adds the counts of `other`.
     pub fn merge(&mut self, other: &Self) {
-        for (count, more) in self.counts.iter_mut().zip(&other.counts) {
-            *count += more;
-        }
+        self.counts.merge(&other.counts);
         self.count += other.count;
         self.sum_ns = self.sum_ns.saturating_add(other.sum_ns);
         self.max_ns = self.max_ns.max(other.max_ns);
@@ -90,8 +95,9 @@ impl Histogram {
 
     /// The non-empty buckets: the longest duration in nanoseconds, and the count.
     pub fn buckets(&self) -> impl Iterator<Item = (u64, u64)> {
-        let ends = (0..BUCKETS).map(upper_bound_ns);
-        ends.zip(self.counts).filter(|(_, count)| *count > 0)
+        let counts = self.counts.0.iter().flat_map(|counts| counts.iter().enumerate());
+        let used = counts.filter(|(_, count)| **count > 0);
+        used.map(|(bucket, count)| (upper_bound_ns(bucket), *count))
     }
 }
 
@@ -99,27 +105,22 @@ impl Histogram {
 const COARSENESS: usize = 4;
 
 /// A smaller histogram. The middle of a bucket differs from its durations by at most 1/16.
-#[derive(Debug, Clone)]
-pub struct CoarseHistogram([u64; BUCKETS / COARSENESS]);
-
-impl Default for CoarseHistogram {
-    fn default() -> Self {
-        Self([0; _])
-    }
-}
+#[derive(Debug, Clone, Default)]
+pub struct CoarseHistogram(Counts<{ BUCKETS / COARSENESS }>);
 
 impl CoarseHistogram {
     pub(super) fn record(&mut self, ns: u64, count: u64) {
-        self.0[bucket_index(ns) / COARSENESS] += count;
+        self.0.all_mut()[bucket_index(ns) / COARSENESS] += count;
     }
 
     pub(super) fn merge(&mut self, other: &Self) {
-        self.0.iter_mut().zip(&other.0).for_each(|(count, more)| *count += more);
+        self.0.merge(&other.0);
     }
 
     /// All buckets: the duration in the middle in nanoseconds, and the count.
     pub fn buckets(&self) -> impl Iterator<Item = (u64, u64)> {
-        (COARSENESS / 2 - 1..BUCKETS).step_by(COARSENESS).map(upper_bound_ns).zip(self.0)
+        let counts = self.0.0.as_deref().copied().unwrap_or([0; _]);
+        (COARSENESS / 2 - 1..BUCKETS).step_by(COARSENESS).map(upper_bound_ns).zip(counts)
     }
 }
 

@@ -54,7 +54,7 @@ pub struct Phases {
     /// All requests, whether they are in the sample or not.
     pub count: u64,
     /// In the order of [`PhaseTimes`], and then their sum.
-    pub histograms: Box<[CoarseHistogram; 6]>,
+    pub histograms: [CoarseHistogram; 6],
     second_end_ns: u64,
     unsampled_until: u64,
 }

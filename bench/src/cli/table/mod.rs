@@ -106,8 +106,8 @@ fn measure_sides(
         shows_overhead: plans[0].section.overhead,
         ..RowResults::default()
     };
-    turns.measure(&mut results.runs)?;
     if results.is_headline {
+        turns.measure_until_steady(&mut results.runs)?;
         for (side, plan) in turns.sides.iter().zip(plans) {
             results.departures.extend(side.departures.describe(&plan.target.name()));
         }
@@ -117,6 +117,8 @@ fn measure_sides(
                 "warning: cannot measure the limit of the machine: {error}"
             )),
         }
+    } else {
+        turns.measure(&mut results.runs)?;
     }
     for (index, plan) in plans.iter().enumerate() {
         let Some(partitions) = plan.section.restarts else { break };

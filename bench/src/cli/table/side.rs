@@ -10,7 +10,7 @@ use std::time::Duration;
 use millrace_client::blocking_client::BlockingClient;
 
 use super::row::SidePlan;
-use super::steady_state::{self, Departures, Retention};
+use super::steady_state::{self, Departures, Retention, Unsteadiness};
 use crate::cli::load::LoadArgs;
 use crate::cli::target::{RunningTarget, StartArgs, TargetSpec};
 use crate::client::setup::{self, REQUEST_TIMEOUT};
@@ -68,6 +68,8 @@ pub struct Side {
     cores: CpuSet,
     /// Of the current row, if it is in the headline table.
     pub departures: Departures,
+    /// Of the runs of that row that do not count.
+    earlier_speeds: Vec<f64>,
 }
 
 impl Side {
@@ -85,6 +87,7 @@ impl Side {
             leftovers: Vec::new(),
             cores,
             departures: Departures::default(),
+            earlier_speeds: Vec::new(),
         })
     }
 
@@ -105,7 +108,7 @@ impl Side {
             // Only the topic is needed, and forming many groups takes longer than a run.
             load.groups = load.groups.min(1);
         }
-        (self.row_topic_bytes, self.departures) = Default::default();
+        (self.row_topic_bytes, self.departures, self.earlier_speeds) = Default::default();
         let deletes_slowly =
             matches!(plan.target, TargetSpec::Millrace(_)) && !plan.section.small_disk;
         self.has_many_files = load.partitions >= Some(LEFTOVER_PARTITIONS_MIN);
@@ -142,9 +145,18 @@ impl Side {
                 break;
             }
         }
-        let is_unsettled = !steady_state::has_settled(&speeds);
-        self.departures = Departures { is_unsettled, ..Departures::default() };
+        let unsteadiness = (!steady_state::has_settled(&speeds)).then_some(Unsteadiness::Improving);
+        self.departures = Departures { unsteadiness, ..Departures::default() };
+        self.earlier_speeds = speeds;
         Ok(())
+    }
+
+    /// Notes whether these measured runs understate the broker. For later ones, they count as a warm-up.
+    pub fn judge(&mut self, runs: &[RunResult]) -> Option<Unsteadiness> {
+        let speeds = Vec::from_iter(runs.iter().filter_map(steady_state::speed));
+        self.departures.unsteadiness = Unsteadiness::of(&self.earlier_speeds, &speeds);
+        self.earlier_speeds.extend(speeds);
+        self.departures.unsteadiness
     }
 
     /// Returns whether the broker has served an earlier row.

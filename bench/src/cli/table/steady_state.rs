@@ -1,12 +1,19 @@
 //! Decides whether a broker is in its steady state: it no longer gets faster, and deletes as much as it writes.
 
 use crate::cli::load::LoadArgs;
+use crate::compare::stats::median;
 use crate::result::RunResult;
 use crate::result::rates::{cpu_s_per_gb, has_constant_rate, throughput};
 
 pub const WARMUP_RUNS_MAX: usize = 12;
 /// A smaller gain between warm-up runs counts as noise.
 const SETTLED_GAIN_MAX: f64 = 1.03;
+/// How often a row is measured at most.
+pub const ATTEMPTS_MAX: usize = 3;
+/// The better of a few noisy runs can exceed all earlier ones by this factor.
+const MEASURED_GAIN_MAX: f64 = 1.1;
+/// A broker whose median is below this part of its best run has not shown what it can do.
+const STABLE_SHARE_MIN: f64 = 0.7;
 /// Kafka refuses smaller segments.
 const SEGMENT_BYTES_MIN: u64 = 1 << 20;
 /// Room for the records that arrive between a retention check and the removal of its files.
@@ -20,6 +27,33 @@ pub fn speed(run: &RunResult) -> Option<f64> {
 /// Compares the last two runs with the two before them, so that one slow run does not end a rising series.
 pub fn has_settled(speeds: &[f64]) -> bool {
     matches!(speeds, [.., a, b, c, d] if c.max(*d) <= a.max(*b) * SETTLED_GAIN_MAX)
+}
+
+/// Why measured runs understate a broker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Unsteadiness {
+    Improving,
+    Unstable,
+}
+
+impl Unsteadiness {
+    /// Judges the `measured` speeds by each other, and by all `earlier` ones of the row.
+    pub fn of(earlier: &[f64], measured: &[f64]) -> Option<Self> {
+        let best = |speeds: &[f64]| speeds.iter().copied().fold(0.0, f64::max);
+        let (first, last) = measured.split_at(measured.len().div_ceil(2));
+        let before = best(earlier).max(best(first));
+        if best(last) > before * MEASURED_GAIN_MAX {
+            return Some(Self::Improving);
+        }
+        (median(measured)? < before * STABLE_SHARE_MIN).then_some(Self::Unstable)
+    }
+
+    pub fn describe(self, target: &str) -> String {
+        match self {
+            Self::Improving => format!("{target} did not settle"),
+            Self::Unstable => format!("{target} was unstable"),
+        }
+    }
 }
 
 /// Retention deletes whole segments, so a run in the steady state may delete fewer records than it produces.
@@ -61,7 +95,7 @@ impl Retention {
 /// How one side of a row has departed from the steady state.
 #[derive(Default)]
 pub struct Departures {
-    pub is_unsettled: bool,
+    pub unsteadiness: Option<Unsteadiness>,
     pub runs_without_retention: usize,
     /// The most that the topic has occupied, if that exceeded [`Retention::disk_bytes_max`].
     pub excessive_disk_bytes: Option<u64>,
@@ -74,7 +108,7 @@ impl Departures {
             format!("{target} removed files too slowly ({:.1} GB on disk)", bytes as f64 / 1e9)
         };
         let notes = [
-            self.is_unsettled.then(|| format!("{target} did not settle")),
+            self.unsteadiness.map(|it| it.describe(target)),
             (runs > 0).then(|| format!("{target} deleted too little in {runs} of its runs")),
             self.excessive_disk_bytes.map(late),
         ];
@@ -95,6 +129,21 @@ mod tests {
         assert!(!has_settled(&[100.0, 102.0, 104.0, 106.0]));
         assert!(!has_settled(&[50.0, 70.0, 90.0, 20.0]));
         assert!(has_settled(&[50.0, 99.0, 100.0, 102.0, 98.0]));
+    }
+
+    #[test]
+    fn runs_that_rise_or_fall_far_below_the_best_one_are_unsteady() {
+        for (earlier, measured, expected) in [
+            (&[60.0, 100.0][..], &[90.0, 104.0, 40.0, 98.0, 109.0][..], None),
+            (&[60.0, 100.0], &[105.0, 110.0, 125.0], Some(Unsteadiness::Improving)),
+            (&[60.0, 100.0], &[40.0, 90.0, 45.0], Some(Unsteadiness::Unstable)),
+            (&[], &[100.0, 40.0, 45.0], Some(Unsteadiness::Unstable)),
+            (&[50.0], &[100.0, 101.0, 99.0], None),
+            (&[], &[100.0], None),
+            (&[100.0], &[], None),
+        ] {
+            assert_eq!(Unsteadiness::of(earlier, measured), expected, "{measured:?}");
+        }
     }
 
     #[test]
@@ -126,7 +175,7 @@ mod tests {
     fn each_departure_has_a_note() {
         assert_eq!(Departures::default().describe("a").count(), 0);
         let all = Departures {
-            is_unsettled: true,
+            unsteadiness: Some(Unsteadiness::Unstable),
             runs_without_retention: 1,
             excessive_disk_bytes: Some(1),
         };

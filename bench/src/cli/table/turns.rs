@@ -2,6 +2,7 @@
 
 use super::row::SidePlan;
 use super::side::Side;
+use super::steady_state::{ATTEMPTS_MAX, Departures};
 use crate::cli::compare::INTERRUPTED_REASON;
 use crate::cli::target::TargetSpec;
 use crate::command_error::CommandError;
@@ -40,6 +41,23 @@ impl Turns<'_> {
                 runs[*index].push(self.run(*index, pair)?);
             }
             order.reverse();
+        }
+        Ok(())
+    }
+
+    /// Measures both sides again while the second one is unsteady. Doing that for the first one would select its best runs.
+    pub fn measure_until_steady(&mut self, runs: &mut [Vec<RunResult>; 2]) -> Result<(), String> {
+        for attempt in 1..=ATTEMPTS_MAX {
+            self.measure(runs)?;
+            let unsteadiness = self.sides[1].judge(&runs[1]).filter(|_| attempt < ATTEMPTS_MAX);
+            let Some(unsteadiness) = unsteadiness else { break };
+            let reason = unsteadiness.describe(&self.plans[1].name);
+            terminal::print_line(&format!("{}: {reason}, so the row is repeated", self.title));
+            *runs = Default::default();
+            for side in &mut *self.sides {
+                let unsteadiness = side.departures.unsteadiness;
+                side.departures = Departures { unsteadiness, ..Departures::default() };
+            }
         }
         Ok(())
     }

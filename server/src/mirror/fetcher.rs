@@ -146,9 +146,11 @@ impl Fetcher {
         let log =
             log.filter(|log| log.leader_epoch == copy.task.leader_epoch).ok_or(Status::Starting)?;
         if log.high_watermark < log.log_end {
-            return Err(Status::Delayed(
-                "the local replicas have not stored all copied records yet".to_owned(),
-            ));
+            let cause = match log.is_unwritable {
+                true => "its log directory is full or has failed",
+                false => "the local replicas have not stored all copied records yet",
+            };
+            return Err(Status::Delayed(cause.to_owned()));
         }
         let (end, has_records) = (log.log_end, log.log_start < log.log_end);
         let unconfirmed = if has_records { self.last_batch(id, end).await? } else { None };

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from check import Context, check, expect
 from cluster import Cluster, CombinedCluster
+from loop_disk import LoopDisk
 
 from . import cluster, confluent, memory, wire
 from .backup import ALTER_REPLICA_LOG_DIRS
@@ -80,13 +81,15 @@ def with_kafka(context: Context) -> None:
 
 @check("mirroring: fetchers keep their connections while partitions move between shards", **OPTIONS)
 def moving_partitions(context: Context) -> None:
-    partitions, moves = 4, 200
-    with watched(node(context, "source")) as source, watched(node(context, "copy", {"millrace.shards.shuffle.ms": 20})) as copy:
+    partitions, moves, shuffled = 2, 200, {"millrace.shards": 8, "millrace.shards.shuffle.ms": 20}
+    with watched(node(context, "source")) as source, watched(node(context, "copy", shuffled)) as copy:
         def counts() -> tuple[int, int]:
             return sum(metric(copy, "millrace_shard_moves_total")), sum(metric(source, "millrace_connections_accepted_total"))
         confluent.create(source, "orders", partitions)
         mirror = Mirror(context, source, copy, {"mirror.refresh.interval.ms": 3_600_000})
+        confluent.create(source, "paused", 4)
         mirror.start()
+        mirror.command("--pause", "--topics", "paused")
         began, (moved, accepted) = time.monotonic(), counts()
         write(source, "orders", 40, partitions)
         confluent.until(lambda: counts()[0] >= moved + moves, "too few partitions move", WAIT_SECONDS)
@@ -95,7 +98,7 @@ def moving_partitions(context: Context) -> None:
         # The fetchers follow every 5 s.
         expect(0 < connections <= partitions * (seconds / 5 + 5), f"{connections} connections to the source in {seconds:.0f} s")
         write(source, "orders", 40, partitions)
-        mirror.switch()
+        mirror.switch("--topics", "orders")
         expect(records(copy, "orders") == records(source, "orders"), "the copy differs")
 
 
@@ -122,3 +125,25 @@ def changing_log_dirs(context: Context) -> None:
             mirror.await_copy("orders")
         mirror.switch()
         expect(records(copy, "orders") == records(source, "orders"), "the copy differs")
+
+
+@check("mirroring: a failed log directory is named as the cause, and the copy continues after a restart", **LONG | {"needs": ("venv", "loop")})
+def failed_log_dir(context: Context) -> None:
+    partitions, copy = 6, node(context, "copy", {"millrace.shards": 4, "millrace.shards.shuffle.ms": 20})
+    with LoopDisk(context.work, "ext4", 256) as disk:
+        copy.overrides["log.dirs"] = f"{copy.data},{disk.path / 'data'}"
+        with node(context, "source") as source, copy:
+            confluent.create(source, "orders", partitions)
+            write(source, "orders", 60, partitions)
+            mirror = Mirror(context, source, copy)
+            mirror.start()
+            mirror.await_copy("orders")
+            disk.shut_down()
+            write(source, "orders", 60, partitions)
+            mirror.await_text("its log directory is full or has failed")
+            copy.stop()
+            disk.unmount()
+            disk.mount()
+            copy.start()
+            mirror.switch()
+            expect(records(copy, "orders") == records(source, "orders"), "the copy differs")

@@ -14,6 +14,7 @@ use crate::partition::Partition;
 use crate::partition::replication::{Appended, LogObstacle, ReplicationError};
 use crate::shard::call::ProducerInfo;
 use crate::shard::event::{Effect, Truncation};
+use crate::shard::partitions::admission::Refusal;
 use crate::shard::pending::CallItem;
 use crate::shard::query::{QueryKind, producer_info};
 use crate::shard::{PartitionState, PendingAppend, Shard};
@@ -94,6 +95,8 @@ pub struct MirroredLog {
     pub log_end: Offset,
     /// Whether all in-sync replicas have confirmed in this epoch that their logs equal this one.
     pub is_settled: bool,
+    /// Whether its log directory is full or has failed.
+    pub is_unwritable: bool,
     /// The highest timestamp of the last segment with records, or -1.
     pub newest_ms: TimestampMs,
     /// The producers with an open transaction.
@@ -221,6 +224,7 @@ impl Shard {
                 high_watermark: log.offsets.high_watermark(),
                 log_end,
                 is_settled: confirmed == Some(log_end),
+                is_unwritable: matches!(self.refusal(*id), Some(Refusal::Storage)),
                 newest_ms: recent.map(|segment| segment.max_timestamp).fold(-1, i64::max),
                 open: open_transactions(log),
             })

@@ -103,7 +103,7 @@ impl MirrorStatus {
             source_offset: -1,
             lag: -1,
             lag_ms: -1,
-            problem: "no broker of this cluster leads it".into(),
+            problem: "no broker of this cluster leads it, or it is being opened or moved".into(),
             ..MirrorPartitionReport::default()
         }));
         for partition in partitions {

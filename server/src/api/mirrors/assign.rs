@@ -44,10 +44,6 @@ pub(super) async fn run(broker: &Rc<Broker>, runner: &Runner, settings: &Arc<Mir
             may_follow = env.now().plus_ms(FOLLOW_INTERVAL_MS);
         }
         let wanted = assignments(broker, runner, settings);
-        let shards = wanted.iter().flat_map(|(shard, fetchers)| {
-            fetchers.values().flat_map(BTreeMap::keys).map(|id| (*id, *shard))
-        });
-        runner.shards.replace(shards.collect());
         let response_bytes =
             response_bytes(broker, settings, wanted.values().map(BTreeMap::len).sum());
         for shard in BTreeSet::from_iter(wanted.keys().chain(sent.0.keys())) {
@@ -100,9 +96,9 @@ fn assignments(
     };
     let mut wanted = BTreeMap::<ShardId, Assignments>::new();
     let led = led::partitions(broker, &image, &runner.name);
-    let shards = BTreeSet::from_iter(led.iter().map(|it| runner.shard_of(broker, it.id)))
-        .len()
-        .max(1) as u64;
+    // The moves of partitions without a fetcher would otherwise change the fetchers of the others.
+    runner.shards.replace(led.iter().map(|it| (it.id, runner.shard_of(broker, it.id))).collect());
+    let shards = BTreeSet::from_iter(runner.shards.borrow().values().copied()).len().max(1) as u64;
     let connections = settings.fetchers.div_ceil(shards);
     for partitions in led.chunk_by(|a, b| a.id.topic_id == b.id.topic_id) {
         let link = partitions[0].link;

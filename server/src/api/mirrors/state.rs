@@ -55,7 +55,7 @@ pub(super) struct Runner {
     pub comparison: RefCell<Option<MirrorComparison>>,
     /// Why partitions do not complete a cut or a stop.
     pub obstacles: RefCell<BTreeMap<TopicPartition, MirrorError>>,
-    /// Where each partition is fetched. It may have moved since.
+    /// Where each partition is fetched, or would be. It may have moved since.
     pub shards: RefCell<BTreeMap<TopicPartition, ShardId>>,
     pub reassign: Event,
     pub inspect: Event,

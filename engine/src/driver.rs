@@ -442,7 +442,10 @@ impl Driver {
             Effect::ReturnableSpace(bytes) => self.disks.report_returnable(bytes),
             Effect::DiskFull => self.disks.report_full(),
             Effect::PrioritizeOpen(dir) => self.storage.prioritize_open(&dir),
-            Effect::Cache(range) => self.storage.cache_written(*range),
+            Effect::Cache(range) => {
+                let active = self.client.signals().loads.active_shards();
+                self.storage.cache_written(*range, usize::from(self.client.shards()) / active);
+            }
             Effect::MovePartition(started) => {
                 let (storage, client) = (self.storage.clone(), self.client.clone());
                 self.env.spawn(log_dir_move::run(storage, client, *started));

@@ -271,6 +271,7 @@ impl Storage {
         self.0.read_ahead.allowance.replace(lenders.read_ahead.allowance(bytes, shards));
         let cache_bytes = self.0.settings.read_cache_bytes;
         self.0.read_cache.allowance.replace(lenders.read_cache.allowance(cache_bytes, shards));
+        self.0.read_cache.limit_waiting_records(lenders.uncached.allowance(bytes, shards));
         if shards > 1 {
             self.0.read_cache.hold_blocks_in_use(bytes);
         }
@@ -325,10 +326,10 @@ impl Storage {
         self.0.scan_permits.prioritize(incarnation);
     }
 
-    /// Copies what has just been written to the read cache, if a processor has time for that.
-    pub fn cache_written(&self, range: WrittenRange) {
+    /// Copies what has just been written to the read cache, if a processor has time for that. It may take the memory of `shares` shards.
+    pub fn cache_written(&self, range: WrittenRange, shares: usize) {
         let incarnation = self.0.partition_dirs.acquire(&range.dir).incarnation;
-        self.0.read_cache.add_written(incarnation, range);
+        self.0.read_cache.add_written(incarnation, range, shares);
     }
 
     /// Number of files that are kept open.

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use millrace_base::limits::CACHED_WRITE_BYTES;
-use millrace_engine::boot::EngineSettings;
+use millrace_engine::boot::{ActiveShards, EngineSettings};
 use millrace_engine::shard::call::GetStats;
 use millrace_engine::storage::limits::READ_CACHE_WRITTEN_DIVISOR;
 use millrace_io::sim::{Fault, FaultRule, Sim};
@@ -26,9 +26,23 @@ fn settings() -> EngineSettings {
 
 #[test]
 fn first_replay_gets_the_last_blocks_from_memory_and_older_ones_from_disk() {
+    replay_after_appends(settings());
+}
+
+#[test]
+fn active_shard_caches_as_many_appends_as_a_single_one() {
+    replay_after_appends(EngineSettings {
+        shards: 6,
+        memory_bytes: 6 * 32 * BLOCK,
+        active_shards: ActiveShards::Fixed(1),
+        ..settings()
+    });
+}
+
+fn replay_after_appends(settings: EngineSettings) {
     let sim = Rc::new(Sim::new(1));
     let own = Rc::clone(&sim);
-    run_broker(&sim, settings(), move |client| async move {
+    run_broker(&sim, settings, move |client| async move {
         create_topic(&client, "t").await;
         let value = |offset: i64| vec![1 + (offset % 251) as u8; RECORD_BYTES];
         // A little more than six blocks.

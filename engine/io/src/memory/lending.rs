@@ -36,6 +36,8 @@ pub struct Lenders {
     pub read_ahead: Lender,
     /// For the blocks of the read cache.
     pub read_cache: Lender,
+    /// For records on their way to the read cache.
+    pub uncached: Lender,
 }
 
 /// What one shard may use.

@@ -104,8 +104,8 @@ impl ReadCache {
             // The pool limits their number.
             entries: RefCell::new(LruCache::new(usize::MAX)),
             written: RefCell::new(WrittenBlocks::new(
-                bytes_max / READ_CACHE_WRITTEN_DIVISOR / block_bytes,
-                waiting_bytes_max.div_ceil(block_bytes),
+                bytes_max / READ_CACHE_WRITTEN_DIVISOR,
+                waiting_bytes_max,
             )),
             copying: Semaphore::new(1),
             pool: RefCell::new(DiscardablePool::new(
@@ -122,6 +122,11 @@ impl ReadCache {
             held: RefCell::default(),
             held_max: Cell::new(0),
         })
+    }
+
+    /// Replaces the limit of records that wait for their copy.
+    pub fn limit_waiting_records(&self, allowance: Allowance) {
+        self.written.borrow_mut().waiting_allowance = allowance;
     }
 
     /// Offering a block interrupts all running shards. From now on, about `bytes` of blocks are not offered between their reads.
@@ -406,7 +411,7 @@ mod tests {
             let (dir, slices) =
                 (Path::new("/d").into(), vec![vec![7; self.cache.block_bytes].into()]);
             let range = WrittenRange { dir, segment: SEGMENT.1, position, slices };
-            self.cache.add_written(SEGMENT.0, range);
+            self.cache.add_written(SEGMENT.0, range, 1);
             self.pause(READ_CACHE_UNWANTED_BLOCK_MS / 4).await;
             self.cache.entries.borrow_mut().get(&(SEGMENT, position)).is_some()
         }

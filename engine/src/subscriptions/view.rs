@@ -44,7 +44,7 @@ pub(super) enum News {
 pub(super) struct LogView {
     phase: LogPhase,
     is_closed: AtomicBool,
-    values: [AtomicI64; 12],
+    values: [AtomicI64; 13],
     /// A bit for each shard that wants one notice of records for consumers.
     waiting: Box<[AtomicU64]>,
 }
@@ -52,9 +52,10 @@ pub(super) struct LogView {
 /// Readers load the values in this order, and the owner stores them in the opposite one. So a reader that overlaps with the owner still
 /// finds the offsets in order, no position beyond its offset, and an epoch that lasts up to the end.
 #[inline]
-fn values_of(state: &mut LogState) -> [&mut i64; 12] {
+fn values_of(state: &mut LogState) -> [&mut i64; 13] {
     [
         &mut state.mean_bytes,
+        &mut state.indexed_bytes,
         &mut state.cached_bytes,
         &mut state.last_stable_position,
         &mut state.high_watermark_position,

@@ -36,7 +36,9 @@ impl Expected {
             return if is_follower { Self::Unknown } else { Self::Nothing };
         }
         if item.offset < state.cached_start {
-            let bytes = (2 * state.mean_bytes).saturating_mul(end - item.offset);
+            // A read of less than the batch with the offset returns nothing.
+            let bytes = state.mean_bytes.saturating_mul(end - item.offset).max(state.indexed_bytes);
+            let bytes = bytes.saturating_mul(2);
             return Self::Disk(
                 usize::try_from(bytes).ok().filter(|it| *it > 0).unwrap_or(usize::MAX),
             );

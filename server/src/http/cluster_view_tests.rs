@@ -28,9 +28,9 @@ fn report(shard: ShardId, inventory: Inventory) -> ShardReport {
     ShardReport {
         shard,
         now: Nanos(0),
-        histograms: Box::default(),
+        histograms: Default::default(),
         slowest: Vec::new(),
-        fetch: Box::default(),
+        fetch: Default::default(),
         phases: Default::default(),
         sockets: Default::default(),
         fetch_sessions: [0; 3],

@@ -30,16 +30,18 @@ def new_topic(context: Context, shards: int) -> Iterator[wire.Connection]:
         yield connection
 
 
+def disk_bytes(context: Context, direction: str) -> int:
+    return int(re.findall(rf"^{direction}_bytes: (\d+)", Path(f"/proc/{context.broker.pid}/io").read_text(), re.MULTILINE)[0])
+
+
 def expect_disk_bytes(context: Context, direction: str, work: Callable[[], None], work_bytes: int, budget: float) -> float:
     """Repeats work until the WAL has its files and the cache its blocks. Returns the disk's bytes for each one of the work."""
-    def total() -> int:
-        return int(re.findall(rf"^{direction}_bytes: (\d+)", Path(f"/proc/{context.broker.pid}/io").read_text(), re.MULTILINE)[0])
     shares: list[float] = []
     while not shares or shares[-1] > budget:
         expect(len(shares) < ROUNDS_MAX, f"{direction}: {shares} bytes for each one, instead of {budget}")
-        before = total()
+        before = disk_bytes(context, direction)
         work()
-        shares.append(round((total() - before) / work_bytes, 3))
+        shares.append(round((disk_bytes(context, direction) - before) / work_bytes, 3))
     context.note(f"{direction}: {shares}")
     return shares[-1]
 
@@ -71,3 +73,31 @@ def replayed(context: Context) -> None:
         batch = wire.batch([os.urandom(960_000)])
         read_cache.produce(connection, batch, BATCHES)
         expect_disk_bytes(context, "read", partial(read_cache.replay, connection, batch), BATCHES * len(batch), REPLAYED_FROM_DISK)
+
+
+@check("budgets: fetches and bytes read from disk for offsets within the batches of two shards", stage=FRESH, targets=("millrace",), seconds=300)
+def resumed(context: Context) -> None:
+    """A mirror fetches like this after a restart, and so does a group that has committed such offsets."""
+    topics, count = [f"topic-{number}" for number in range(40)], 20
+    batch = wire.batch([os.urandom(10_000)] * count)
+    broker = context.broker = context.fresh({"millrace.shards": 2, "millrace.shards.active": 2, "millrace.shards.shuffle.ms": 3_600_000})
+    with broker:
+        with wire.Connection(broker.port, seconds=60) as connection:
+            for topic in topics:
+                expect(wire.created(connection.call(wire.CREATE_TOPICS, 4, wire.create_topic(topic))) == 0, f"cannot create {topic}")
+                expect(wire.produced(connection.call(wire.PRODUCE, 3, wire.produce_body(topic, batch)))[0] == 0, f"cannot write to {topic}")
+        broker.stop()
+        broker.start()
+        with wire.Connection(broker.port, seconds=60) as connection:
+            for topic in topics:
+                connection.call(wire.FETCH, 4, wire.fetch_body(topic, count, min_bytes=0))
+            left, fetches, before = topics, 0, disk_bytes(context, "read")
+            while left:
+                body = wire.fetch_topics_body([(topic, count - 1) for topic in left], max_bytes=2 * MIB)
+                results = wire.fetched_topics(connection.call(wire.FETCH, 4, body))
+                expect(all(error == 0 for error, _ in results) and results[0][1], f"errors {[error for error, _ in results]}, or no records")
+                left, fetches = [topic for topic, (_, records) in zip(left, results, strict=True) if not records], fetches + 1
+        share = (disk_bytes(context, "read") - before) / (len(topics) * len(batch))
+        context.note(found := f"{fetches} fetches, and {share:.2f} bytes read for each one sent")
+        # Each response is about half full.
+        expect(1 <= share <= 2 and fetches <= 10, found)

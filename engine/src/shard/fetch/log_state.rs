@@ -66,6 +66,8 @@ pub struct LogState {
     pub cached_bytes: i64,
     /// The mean size of an offset in the newest segment with records, or 0.
     pub mean_bytes: i64,
+    /// The mean distance between its index entries, which is at least the size of a batch. That of a sealed segment is its size.
+    pub indexed_bytes: i64,
     /// A leader epoch that lasts up to `log_end`, or -1. Readers whose last record has it do not diverge.
     pub last_epoch: i64,
 }
@@ -104,6 +106,7 @@ impl LogState {
             high_watermark_position,
             cached_bytes: cached_bytes.cast_signed(),
             mean_bytes: bytes.cast_signed() / count.max(1),
+            indexed_bytes: (bytes / (active.index.offsets().len() as u64 + 1)).cast_signed(),
             last_epoch: last_epoch.unwrap_or(-1).into(),
         }
     }

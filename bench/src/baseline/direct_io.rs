@@ -27,6 +27,12 @@ impl AlignedBuffer {
     }
 }
 
+impl AsRef<[u8]> for AlignedBuffer {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
 /// Writes one buffer repeatedly to one file. Dropping it waits for all submitted operations.
 pub enum DirectWriter<'b> {
     Ring(Box<RingWriter<'b>>),

@@ -1,6 +1,8 @@
 //! Throughput of sequential direct writes that are flushed, which limits every broker that flushes before it acknowledges.
 
+use std::fs::File;
 use std::io;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -23,6 +25,19 @@ pub enum FlushMethod {
     EachWrite,
 }
 
+/// The state of the blocks that are written.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Blocks {
+    /// As in a recycled file.
+    #[default]
+    Written,
+    /// As in a new segment. Each flush also has to record new extents.
+    Reserved,
+    /// Reserved, and filled with large writes just before their use. Those bytes do not count.
+    FilledAhead,
+}
+
 /// How the writes of one measurement are made.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct WritePattern {
@@ -30,6 +45,8 @@ pub struct WritePattern {
     /// Number of writes in flight.
     pub queue_depth: u32,
     pub flush: FlushMethod,
+    #[serde(default)]
+    pub blocks: Blocks,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -44,14 +61,20 @@ pub struct FlushedWrites {
 const SIZES: [usize; 5] = [4 << 10, 16 << 10, 128 << 10, 512 << 10, 1 << 20];
 const QUEUE_DEPTHS: [u32; 2] = [1, 8];
 const APPEND_QUEUE_DEPTH: u32 = 8;
+/// For the comparison of all kinds of blocks.
+const APPEND_BYTES: usize = 256 << 10;
+const APPEND_QUEUE_DEPTHS: [u32; 3] = [1, APPEND_QUEUE_DEPTH, 32];
 /// Limits the disk space of a measurement.
 const APPENDS_MAX: u64 = 2048;
+/// How many writes go to the blocks that are filled together.
+const FILLED_WRITES: u64 = 32;
 
 /// The patterns that usually reach the limit of a disk.
 pub fn fastest_patterns() -> Vec<WritePattern> {
+    let (queue_depth, blocks) = (8, Blocks::Written);
     vec![
-        WritePattern { write_bytes: 512 << 10, queue_depth: 8, flush: FlushMethod::Group },
-        WritePattern { write_bytes: 128 << 10, queue_depth: 8, flush: FlushMethod::EachWrite },
+        WritePattern { write_bytes: 512 << 10, queue_depth, flush: FlushMethod::Group, blocks },
+        WritePattern { write_bytes: 128 << 10, queue_depth, flush: FlushMethod::EachWrite, blocks },
     ]
 }
 
@@ -59,9 +82,15 @@ pub fn all_patterns() -> Vec<WritePattern> {
     let mut patterns = Vec::new();
     for flush in [FlushMethod::Group, FlushMethod::EachWrite] {
         for write_bytes in SIZES {
-            let with_depth = |queue_depth| WritePattern { write_bytes, queue_depth, flush };
+            let blocks = Blocks::Written;
+            let with_depth = |queue_depth| WritePattern { write_bytes, queue_depth, flush, blocks };
             patterns.extend(QUEUE_DEPTHS.map(with_depth));
         }
+    }
+    for queue_depth in APPEND_QUEUE_DEPTHS {
+        let (write_bytes, flush) = (APPEND_BYTES, FlushMethod::EachWrite);
+        let with_blocks = |blocks| WritePattern { write_bytes, queue_depth, flush, blocks };
+        patterns.extend([Blocks::Written, Blocks::Reserved, Blocks::FilledAhead].map(with_blocks));
     }
     patterns
 }
@@ -77,74 +106,90 @@ pub fn measure_limit(directory: &Path, duration: Duration) -> io::Result<f64> {
     Ok(limit(&fastest_patterns().into_iter().map(run).collect::<io::Result<Vec<_>>>()?))
 }
 
-/// Overwrites blocks that were written before, as recycled files of a write-ahead log are.
 pub fn measure(
     directory: &Path,
     pattern: WritePattern,
     duration: Duration,
 ) -> io::Result<FlushedWrites> {
     let (_scratch, file) = create_scratch_file(directory)?;
+    let offsets = offsets(&file, pattern)?;
     let buffer = AlignedBuffer::new(pattern.write_bytes);
     // One more operation for the flush.
     let writes = DirectWriter::new(file, &buffer, pattern.queue_depth + 1);
     let end_ns = duration.as_nanos() as u64;
     match pattern.flush {
-        FlushMethod::Group => flush_in_groups(writes, pattern, end_ns),
-        FlushMethod::EachWrite => {
-            let offsets = (0..FILE_BYTES).step_by(pattern.write_bytes).cycle();
-            flush_each_write(writes, pattern, offsets, end_ns)
-        }
+        FlushMethod::Group => flush_in_groups(writes, pattern, offsets, end_ns),
+        FlushMethod::EachWrite => flush_each_write(writes, pattern, offsets, end_ns),
     }
 }
 
-/// Bytes per second of flushed writes to reserved blocks, as in a segment file. Each flush also has to record new extents. This
-/// limits a broker that writes each byte once, if its producers wait for responses when `bytes_in_flight` are not acknowledged.
+/// Where to write. It fills blocks before it returns the first of them, if the pattern asks for that.
+type Offsets = Box<dyn Iterator<Item = io::Result<u64>>>;
+
+fn offsets(
+    file: &File,
+    WritePattern { write_bytes, blocks, .. }: WritePattern,
+) -> io::Result<Offsets> {
+    if blocks == Blocks::Written {
+        return Ok(Box::new((0..FILE_BYTES).step_by(write_bytes).cycle().map(Ok)));
+    }
+    match fallocate(file, FallocateFlags::empty(), FILE_BYTES, APPENDS_MAX * write_bytes as u64) {
+        Err(Errno::OPNOTSUPP) => {}
+        allocated => allocated?,
+    }
+    let (file, filler_bytes) = (file.try_clone()?, FILLED_WRITES as usize * write_bytes);
+    let filler = (blocks == Blocks::FilledAhead).then(|| AlignedBuffer::new(filler_bytes));
+    Ok(Box::new((0..APPENDS_MAX).map(move |number| {
+        let offset = FILE_BYTES + number * write_bytes as u64;
+        let due = filler.as_ref().filter(|_| number % FILLED_WRITES == 0);
+        due.map_or(Ok(()), |filler| file.write_all_at(filler.as_ref(), offset)).map(|()| offset)
+    })))
+}
+
+/// Bytes per second of flushed writes to reserved blocks. This limits a broker that writes each byte once, if its producers wait for
+/// responses when `bytes_in_flight` are not acknowledged.
 pub fn append_throughput(
     directory: &Path,
     bytes_in_flight: usize,
     duration: Duration,
 ) -> io::Result<f64> {
-    let write_bytes = (bytes_in_flight / APPEND_QUEUE_DEPTH as usize).next_multiple_of(ALIGN);
     let pattern = WritePattern {
-        write_bytes,
+        write_bytes: (bytes_in_flight / APPEND_QUEUE_DEPTH as usize).next_multiple_of(ALIGN),
         queue_depth: APPEND_QUEUE_DEPTH,
         flush: FlushMethod::EachWrite,
+        blocks: Blocks::Reserved,
     };
-    let bytes_max = APPENDS_MAX * write_bytes as u64;
-    let (_scratch, file) = create_scratch_file(directory)?;
-    match fallocate(&file, FallocateFlags::empty(), FILE_BYTES, bytes_max) {
-        Err(Errno::OPNOTSUPP) => {}
-        allocated => allocated?,
-    }
-    let buffer = AlignedBuffer::new(write_bytes);
-    let writes = DirectWriter::new(file, &buffer, pattern.queue_depth);
-    let offsets = (FILE_BYTES..FILE_BYTES + bytes_max).step_by(write_bytes);
-    Ok(flush_each_write(writes, pattern, offsets, duration.as_nanos() as u64)?.bytes_per_s)
+    Ok(measure(directory, pattern, duration)?.bytes_per_s)
 }
 
 fn flush_in_groups(
     mut writes: DirectWriter<'_>,
     pattern: WritePattern,
+    mut offsets: Offsets,
     end_ns: u64,
 ) -> io::Result<FlushedWrites> {
     const WRITE: u64 = 0;
     const FLUSH: u64 = 1;
     let mut latencies = new_histogram();
     let (clock, write_bytes) = (Clock::start(), pattern.write_bytes as u64);
-    let (mut offset, mut in_flight) = (0, 0);
+    let mut in_flight = 0;
     // Bytes that no flush covers yet, that the running flush covers, and that have been flushed.
     let (mut written, mut flushing, mut flushed) = (0, 0, 0);
     let mut flush_start_ns = 0;
     while clock.now_ns() < end_ns && !sys::is_interrupted() {
-        while in_flight < pattern.queue_depth {
-            writes.write(offset, WRITE)?;
-            offset = (offset + write_bytes) % FILE_BYTES;
+        while in_flight < pattern.queue_depth
+            && let Some(offset) = offsets.next()
+        {
+            writes.write(offset?, WRITE)?;
             in_flight += 1;
         }
         if flushing == 0 && written > 0 {
             flush_start_ns = clock.now_ns();
             writes.flush(FLUSH)?;
             flushing = std::mem::take(&mut written);
+        }
+        if writes.in_flight() == 0 {
+            break;
         }
         match writes.wait()? {
             Some(WRITE) => {
@@ -169,7 +214,7 @@ fn flush_in_groups(
 fn flush_each_write(
     mut writes: DirectWriter<'_>,
     pattern: WritePattern,
-    mut offsets: impl Iterator<Item = u64>,
+    mut offsets: Offsets,
     end_ns: u64,
 ) -> io::Result<FlushedWrites> {
     let mut latencies = new_histogram();
@@ -183,7 +228,7 @@ fn flush_each_write(
             && let Some(offset) = offsets.next()
         {
             start_ns[slot as usize] = clock.now_ns();
-            writes.write_durably(offset, slot)?;
+            writes.write_durably(offset?, slot)?;
         }
         if writes.in_flight() == 0 {
             break;

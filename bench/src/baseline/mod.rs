@@ -18,7 +18,7 @@ use millrace_formats::record::crc;
 use serde::{Deserialize, Serialize};
 
 use self::cross_core::CrossCoreCall;
-use self::flushed_writes::{FlushMethod, FlushedWrites, WritePattern};
+use self::flushed_writes::{Blocks, FlushMethod, FlushedWrites, WritePattern};
 use crate::measure::latency::LatencySummary;
 use crate::sys;
 use crate::units::format;
@@ -215,10 +215,12 @@ pub fn format_lines(baseline: &Baseline) -> Vec<String> {
 }
 
 fn format_flushed_writes(writes: &FlushedWrites) -> String {
-    let WritePattern { write_bytes, queue_depth, flush } = writes.pattern;
-    let flush = match flush {
-        FlushMethod::Group => "group flush",
-        FlushMethod::EachWrite => "each flushed",
+    let WritePattern { write_bytes, queue_depth, flush, blocks } = writes.pattern;
+    let flush = match (blocks, flush) {
+        (Blocks::Written, FlushMethod::Group) => "group flush",
+        (Blocks::Written, FlushMethod::EachWrite) => "each flushed",
+        (Blocks::Reserved, _) => "appended",
+        (Blocks::FilledAhead, _) => "filled ahead",
     };
     let name = format!("  {} KiB x {queue_depth}, {flush}", write_bytes >> 10);
     format!(

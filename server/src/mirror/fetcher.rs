@@ -8,7 +8,7 @@ use millrace_client::partition::NamedPartition;
 use millrace_engine::rpc::ShardClient;
 use millrace_engine::shard::call::{
     ChangeMirrored, InspectMirrored, Isolation, MirrorError, MirrorItem, MirroredLog, ReadItem,
-    ReplicaPosition,
+    ReplicaPosition, ReplicationError,
 };
 use millrace_formats::codec::Str;
 use millrace_formats::record::batch::BatchHeader;
@@ -147,10 +147,10 @@ impl Fetcher {
             log.filter(|log| log.leader_epoch == copy.task.leader_epoch).ok_or(Status::Starting)?;
         if log.high_watermark < log.log_end {
             let cause = match log.is_unwritable {
-                true => "its log directory is full or has failed",
-                false => "the local replicas have not stored all copied records yet",
+                true => ReplicationError::Storage.to_string(),
+                false => "the local replicas have not stored all copied records yet".to_owned(),
             };
-            return Err(Status::Delayed(cause.to_owned()));
+            return Err(Status::Delayed(cause));
         }
         let (end, has_records) = (log.log_end, log.log_start < log.log_end);
         let unconfirmed = if has_records { self.last_batch(id, end).await? } else { None };

@@ -129,7 +129,7 @@ def changing_log_dirs(context: Context) -> None:
 
 @check("mirroring: a failed log directory is named as the cause, and the copy continues after a restart", **LONG | {"needs": ("venv", "loop")})
 def failed_log_dir(context: Context) -> None:
-    partitions, copy = 6, node(context, "copy", {"millrace.shards": 4, "millrace.shards.shuffle.ms": 20})
+    partitions, copy = 6, node(context, "copy")
     with LoopDisk(context.work, "ext4", 256) as disk:
         copy.overrides["log.dirs"] = f"{copy.data},{disk.path / 'data'}"
         with node(context, "source") as source, copy:
@@ -140,7 +140,10 @@ def failed_log_dir(context: Context) -> None:
             mirror.await_copy("orders")
             disk.shut_down()
             write(source, "orders", 60, partitions)
-            mirror.await_text("its log directory is full or has failed")
+            mirror.await_text("the log directory accepts no records")
+            # The records whose flush has failed are never committed.
+            refusal = mirror.command("--stop", "--quiet-ms", 300, "--timeout", 4000, code=1)
+            expect("accepts no records" in refusal and "local replicas" not in refusal, refusal)
             copy.stop()
             disk.unmount()
             disk.mount()
